@@ -19,7 +19,7 @@ use gramme_core::{Key, Layout, NodeId, Outcome};
 use gramme_node::request::{Call, Request, Response, Status};
 use gramme_wire::{Failure, Reason};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Returns the failure in a response that is not the expected one.
@@ -162,6 +162,20 @@ impl Service {
         Ok(self.settings_of(key.bucket()).await?.require_context)
     }
 
+    /// Returns whether the cluster uses the formats of this level. Waits for a moment if it does not, since a new cluster raises
+    /// its level only once its nodes have told each other their releases.
+    pub(crate) async fn reaches_level(&self, level: u32) -> bool {
+        let mut looks = 0;
+        while self.cluster.users.level() < level {
+            if looks >= LEVEL_LOOKS && self.started.elapsed() >= JUST_STARTED {
+                return false;
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+            looks += 1;
+        }
+        true
+    }
+
     /// Returns whether this node is shutting down.
     pub(crate) fn is_draining(&self) -> bool {
         *self.phase.borrow() != Phase::Serving || self.cluster.presence.is_leaving()
@@ -182,3 +196,8 @@ impl Service {
         self.places.clients(door)
     }
 }
+
+/// How often and when a request looks whether the cluster has raised its level. It looks on while the node has just started.
+const LEVEL_LOOKS: usize = 20;
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const JUST_STARTED: Duration = Duration::from_secs(10);

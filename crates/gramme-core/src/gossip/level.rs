@@ -8,6 +8,9 @@
 /// The newest level that this release knows. Level 0 has the formats of release 83b03a0.
 pub const LEVEL: u32 = FEATURES_OF_LEVELS.len() as u32;
 
+/// The level from which a cluster can have users.
+pub const USERS_FROM: u32 = 1;
+
 /// The feature of level 1: users, and the orders that raise the level.
 pub const USERS: u64 = 1 << 1;
 

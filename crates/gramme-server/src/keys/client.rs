@@ -13,7 +13,6 @@ use gramme_core::record::Content;
 use gramme_node::request::{Get, Got};
 use gramme_wire::{Done, Failure, Put};
 use std::cell::RefCell;
-use std::time::Duration;
 
 pub(crate) struct KeyClient<'s> {
     pub(crate) shard: &'s ShardHandle,
@@ -105,20 +104,12 @@ impl KeyClient<'_> {
     }
 }
 
-/// Refuses to add to numbers while the cluster may have nodes that cannot read them. The nodes of a new cluster know each
-/// other's releases a moment after they have started.
+/// Refuses to write numbers and collections while the cluster may have nodes that cannot read them.
 pub(crate) async fn needs_numbers(service: &Service) -> Result<(), Box<Failure>> {
-    for _ in 0..LOOKS_MAX {
-        if service.cluster.users.level() >= NUMBERS_FROM {
-            return Ok(());
-        }
-        tokio::time::sleep(LOOK_AGAIN).await;
+    if service.reaches_level(NUMBERS_FROM).await {
+        return Ok(());
     }
     Err(Box::new(Failure::invalid(
-        "older releases cannot read numbers that several nodes add to: once all nodes run this release, run `gramme cluster upgrade`",
+        "older releases cannot read numbers and collections: once all nodes are up and run this release, run `gramme cluster upgrade`",
     )))
 }
-
-/// How often and when a client that wants to add looks whether the cluster has become ready for it.
-const LOOKS_MAX: usize = 20;
-const LOOK_AGAIN: Duration = Duration::from_millis(50);

@@ -60,9 +60,6 @@ pub(crate) async fn commit<C: Command>(
         failed: BTreeMap::new(),
         turn: None,
     };
-    if commands.iter().any(|command| command.looks() == Looks::Numbers) {
-        super::needs_numbers(&client.shard.service).await.map_err(Refusal::Failed)?;
-    }
     let mut unread = unread(commands, &work.found);
     // Other commands may look at the values too.
     let only_presence =
@@ -187,7 +184,7 @@ impl Work<'_, '_> {
             let is_done = self.written.get(key).is_some_and(|(written, _)| written == change);
             !is_done && !self.failed.contains_key(key)
         });
-        if wanted.values().any(|change| change.edits.is_some()) {
+        if wanted.values().any(Change::needs_numbers) {
             super::needs_numbers(&self.client.shard.service).await.map_err(Refusal::Failed)?;
         }
         if self.written.is_empty() {

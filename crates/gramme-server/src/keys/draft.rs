@@ -36,10 +36,6 @@ pub(crate) enum Looks {
     Hopes,
     Presence,
     Values,
-    /// Their values, to add to them.
-    Numbers,
-    /// Their elements, to change some.
-    Members,
     /// Whatever it finds out while it runs, perhaps of keys that it has not named. So does a script.
     Anything,
 }
@@ -97,6 +93,11 @@ pub(super) struct Sum {
 }
 
 impl Change {
+    /// Whether this writes a sum or a collection, which older releases cannot read.
+    pub(super) fn needs_numbers(&self) -> bool {
+        self.sum.is_some() || self.edits.is_some()
+    }
+
     /// Returns whether the key loses its value or some of its elements.
     pub(super) fn takes_away(&self) -> bool {
         let is_gone = |edit: &Edit| edit.to == To::Gone;

@@ -3,6 +3,7 @@
 
 use super::{DEFAULT, Known};
 use crate::service::{Service, failure_of};
+use gramme_core::gossip::level::USERS_FROM;
 use gramme_core::gossip::user::User;
 use gramme_core::limits::REQUEST_MS;
 use gramme_node::request::{Request, Response};
@@ -32,6 +33,8 @@ pub(crate) async fn change<T>(
                 .to_owned(),
         ));
     }
+    // Below that level the shard declines, and says why.
+    service.reaches_level(USERS_FROM).await;
     let _turn = service.changes_of_users.lock().await;
     let before = service.cluster.users.get(name).map(|known| User::clone(&known.user));
     let (after, rest) = change(before.clone())?;

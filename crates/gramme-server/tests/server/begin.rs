@@ -1,6 +1,7 @@
 //! New clusters of which not every machine has started.
 
 use crate::cluster::{Cluster, Prepared, Shape, THREE, bind_again, until};
+use crate::wire::{Redis, is_frozen};
 use gramme_server::settings::Settings;
 use serde_json::{Value, json};
 
@@ -83,4 +84,26 @@ fn a_disk_that_is_lost_before_all_have_started_is_not_taken_for_a_new_one() {
     cluster.wait_met(&[0, 1, 2]);
     cluster.get(0, "/v1/kv/b/nothing").is(404);
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "x");
+}
+
+/// Scripts once had a check of their own, which refused them in the first moment of a new cluster, halfway through.
+#[test]
+fn a_script_that_counts_waits_for_the_formats_as_incr_does() {
+    let (mut cluster, late) = two_of_three();
+    let script = b"redis.call('set', 'seen', 'yes') return redis.call('incr', 'hits')";
+    let (mut plain, mut scripted) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(0)));
+    let mut eval = || loop {
+        let answer = scripted.ask_raw(&[b"EVAL", script, b"0"]);
+        if !is_frozen(&answer) {
+            return answer;
+        }
+    };
+    assert!(plain.ask("INCR hits").contains("older releases cannot read numbers"));
+    assert!(eval().contains("older releases cannot read numbers"));
+    assert_eq!(plain.ask("GET seen"), "(nil)");
+
+    let sockets = bind_again(&late).unwrap();
+    cluster.add((late, sockets));
+    until(|| cluster.get(0, "/v1/cluster/upgrade").json()["level"] == 2).unwrap();
+    assert_eq!(eval(), ":1");
 }

@@ -20,7 +20,7 @@ pub(super) fn look(run: impl Fn(&Draft<'_>) -> Result<Reply, Reply> + 'static) -
 /// Makes the action of a command that changes a hash or a set.
 pub(super) fn change(run: impl Fn(&mut Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
     let run = move |draft: &mut Draft<'_>| run(draft).unwrap_or_else(|refusal| refusal);
-    Action::Run { looks: Looks::Members, op: Op::Put, run: Box::new(run) }
+    Action::Run { looks: Looks::Values, op: Op::Put, run: Box::new(run) }
 }
 
 /// Returns the answer if a command cannot change a collection.

@@ -77,7 +77,7 @@ impl Action {
     fn looks(&self) -> Looks {
         match self {
             Action::Get => Looks::Values,
-            Action::Add(_) => Looks::Numbers,
+            Action::Add(_) => Looks::Values,
             Action::Set(..) => Looks::Nothing,
             Action::Wait(_, action) => action.looks(),
             Action::Run { looks, .. } => *looks,
@@ -213,11 +213,6 @@ impl KeyCommand {
 
     pub(super) fn may_use_any_key(&self) -> bool {
         self.action.looks() == Looks::Anything
-    }
-
-    /// Returns whether the command adds to a number, or changes a collection.
-    pub(super) fn adds(&self) -> bool {
-        matches!(self.action.looks(), Looks::Numbers | Looks::Members)
     }
 
     /// Reads a command. `action` checks the arguments that are no keys. The error is the answer for the client.

@@ -19,7 +19,6 @@ use crate::metrics::Op;
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_core::Key;
-use gramme_core::gossip::level::NUMBERS_FROM;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -131,7 +130,6 @@ pub(super) fn parse(
     let rules = Rules {
         scope,
         reads_only: !entry.writes(),
-        counts: service.cluster.users.level() >= NUMBERS_FROM,
         named: named.clone(),
         lists: Rc::default(),
     };
@@ -153,8 +151,6 @@ pub(super) fn parse(
 struct Rules {
     scope: Scope,
     reads_only: bool,
-    /// Whether all nodes can read numbers to which several have added.
-    counts: bool,
     named: Vec<Option<Key>>,
     lists: Rc<Lists>,
 }
@@ -193,9 +189,6 @@ impl Rules {
             return Reply::Error(
                 "NOPERM a user with rights on some keys must name those of a script in KEYS".into(),
             );
-        }
-        if command.adds() && !self.counts {
-            return Reply::err("numbers need `gramme cluster upgrade`, once all nodes run this release");
         }
         // If a key has not been read yet, the answer does not matter: the script will run again.
         draft.within(&command).unwrap_or(Reply::Null)

@@ -166,7 +166,6 @@ impl Sorting {
         let is_elsewhere = |place: &Place| matches!(place, Place::Key { .. });
         match self.by.iter().chain(&self.gets).any(is_elsewhere) {
             true => Looks::Anything,
-            false if self.stores => Looks::Members,
             false => Looks::Values,
         }
     }

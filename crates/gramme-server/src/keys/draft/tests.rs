@@ -113,8 +113,8 @@ fn list() -> Found {
     found_with(Content::Elements(elements.into()))
 }
 
-const PUSH: Step = (Looks::Members, |draft| edit(draft, b"3", To::Value(Bytes::new()), false));
-const POP: Step = (Looks::Members, |draft| edit(draft, b"1", To::Gone, true));
+const PUSH: Step = (Looks::Values, |draft| edit(draft, b"3", To::Value(Bytes::new()), false));
+const POP: Step = (Looks::Values, |draft| edit(draft, b"1", To::Gone, true));
 
 fn edit(draft: &mut Draft<'_>, name: &'static [u8], to: To, relies: bool) {
     let edit = Edit { name: Bytes::from_static(name), to };
@@ -153,7 +153,7 @@ fn an_item_leaves_its_list_after_it_has_come_to_another() {
 /// A transaction of thousands of changes to one collection once held up its node for seconds.
 #[test]
 fn each_change_of_a_collection_costs_the_same() {
-    let add: Step = (Looks::Members, |draft| {
+    let add: Step = (Looks::Values, |draft| {
         let name = draft.members(0, Kind::Set).unwrap().len().to_string().into();
         draft.edit_members(0, Kind::Set, vec![Edit { name, to: To::Value(Bytes::new()) }], false).unwrap();
         draft.expire(0, Expiry::At(9000));
