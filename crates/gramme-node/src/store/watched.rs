@@ -8,22 +8,27 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+/// Each watcher has an entry of its own, under its row and its number. A signal that they shared would keep the tasks of all former
+/// watchers in memory until the row changes.
 #[derive(Default)]
-pub(super) struct Watched(BTreeMap<Bytes, Rc<Changes>>);
+pub(super) struct Watched {
+    watchers: BTreeMap<(Bytes, u64), Rc<Changes>>,
+    count: u64,
+}
 
 #[derive(Default)]
 struct Changes {
-    count: Cell<u64>,
+    has_changed: Cell<bool>,
     signal: Signal,
 }
 
 impl Watched {
     pub(super) fn changed(&self, row: &Bytes) {
-        if self.0.is_empty() {
+        if self.watchers.is_empty() {
             return;
         }
-        if let Some(changes) = self.0.get(row) {
-            changes.count.set(changes.count.get() + 1);
+        for (_, changes) in self.watchers.range((row.clone(), 0)..=(row.clone(), u64::MAX)) {
+            changes.has_changed.set(true);
             changes.signal.notify();
         }
     }
@@ -32,34 +37,31 @@ impl Watched {
 /// Somebody who waits for changes of a row.
 pub(crate) struct Watcher {
     store: Rc<Store>,
-    row: Bytes,
+    entry: (Bytes, u64),
     changes: Rc<Changes>,
-    seen: Cell<u64>,
 }
 
 impl Store {
     /// Begins to note the changes of a row.
     pub(crate) fn watch(self: &Rc<Self>, row: &Bytes) -> Watcher {
-        let changes = self.watched.borrow_mut().0.entry(row.clone()).or_default().clone();
-        let seen = Cell::new(changes.count.get());
-        Watcher { store: self.clone(), row: row.clone(), changes, seen }
+        let mut watched = self.watched.borrow_mut();
+        watched.count += 1;
+        let entry = (row.clone(), watched.count);
+        let changes = watched.watchers.entry(entry.clone()).or_default().clone();
+        Watcher { store: self.clone(), entry, changes }
     }
 }
 
 impl Watcher {
     /// Waits until the row has changed since the last call, or until `end`. Returns whether it has changed.
     pub(crate) async fn next(&self, end: Mono) -> bool {
-        let Changes { count, signal } = &*self.changes;
-        let is_new = || (count.get() != self.seen.get()).then(|| self.seen.set(count.get()));
-        signal.wait_or(self.store.env.sleep_until(end), is_new).await.is_some()
+        let Changes { has_changed, signal } = &*self.changes;
+        signal.wait_or(self.store.env.sleep_until(end), || has_changed.take().then_some(())).await.is_some()
     }
 }
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        // The map has one, and this watcher the other.
-        if Rc::strong_count(&self.changes) == 2 {
-            self.store.watched.borrow_mut().0.remove(&self.row);
-        }
+        self.store.watched.borrow_mut().watchers.remove(&self.entry);
     }
 }
