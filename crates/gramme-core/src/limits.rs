@@ -155,6 +155,8 @@ pub const DELIVERY_MS: u64 = 3 * REQUEST_MS;
 pub const DELIVERIES_BYTES_MAX: usize = 64 << 20;
 /// How long a node watches a key for waiting clients before it asks again, in milliseconds.
 pub const WATCH_MS: u64 = 5000;
+/// How long a read over HTTP may wait for a change of its key, in seconds.
+pub const READ_WAIT_S_MAX: u64 = 60;
 /// Databases that SELECT chooses from, as many as Redis has by default.
 pub const DATABASES: usize = 16;
 /// How many of the latest slow commands SLOWLOG remembers.

@@ -33,6 +33,7 @@ mod transfers;
 mod ui;
 mod upgrade;
 mod users;
+mod waiting;
 
 use super::memory_limit::PATIENCE;
 use super::{ConnectionPermit, connection_limit};
@@ -61,6 +62,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::net::TcpStream;
+use waiting::Waited;
 
 /// The result of a request, for metrics that need more than the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +128,8 @@ pub(crate) async fn serve(
             if in_browser {
                 browsers::show(&mut response);
             }
-            metrics.request(Door::Http, op, answer_of(&response), started.elapsed());
+            let waited = response.extensions().get::<Waited>().map(|waited| waited.0).unwrap_or_default();
+            metrics.request(Door::Http, op, answer_of(&response), started.elapsed().saturating_sub(waited));
             Ok::<_, Infallible>(response)
         }
     });

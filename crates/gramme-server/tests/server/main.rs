@@ -33,4 +33,5 @@ mod types;
 mod ui;
 mod users;
 mod versions;
+mod waiting;
 mod wire;

@@ -5,14 +5,21 @@ use crate::wire::{Answer, Redis};
 use serde_json::{Value, json};
 
 /// Asks a node as the one who has this token.
-fn ask(cluster: &Cluster, node: usize, token: &str, method: &str, path: &str, body: &Value) -> Answer {
+pub(crate) fn ask(
+    cluster: &Cluster,
+    node: usize,
+    token: &str,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> Answer {
     let bearer = format!("Bearer {token}");
     let body = if body.is_null() { String::new() } else { body.to_string() };
     cluster.ask(node, method, path, &[("authorization", &bearer)], body.as_bytes())
 }
 
 /// Adds a user at the first node, once the new cluster knows that it may have users. Returns the token.
-fn add(cluster: &Cluster, token: &str, name: &str, rights: &[&str]) -> String {
+pub(crate) fn add(cluster: &Cluster, token: &str, name: &str, rights: &[&str]) -> String {
     let body = json!({ "add": true, "grant": rights, "token": true });
     let mut answer = ask(cluster, 0, token, "POST", &format!("/v1/users/{name}"), &body);
     let _ = until(|| {

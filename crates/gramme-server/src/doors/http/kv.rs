@@ -1,10 +1,12 @@
 //! Answers `/v1/kv/{bucket}/{key}`: reads, writes and deletes a key, or adds to the number under it.
 
+use super::admit::admit;
 use super::attributes;
 use super::conditions::{Conditions, Looks};
 use super::input::{self, Consistency};
 use super::output::{self, Form};
 use super::problem::Problem;
+use super::waiting::{Wait, Waited};
 use super::{Answered, browsers};
 use crate::keys;
 use crate::service::Service;
@@ -15,6 +17,7 @@ use axum::http::{HeaderMap, Response, StatusCode};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use gramme_core::bucket::{Level, Mode};
+use gramme_core::collection::elements_of;
 use gramme_core::counter;
 use gramme_core::limits::CONDITION_LOOKS_MAX;
 use gramme_core::record::Content;
@@ -33,8 +36,27 @@ pub(super) async fn get(
     let consistency = input::consistency(&service, &parts.headers)?;
     let min = input::context(&service, &parts.headers, "gramme-min", &key)?;
     let explain = input::flag(&parts.headers, "gramme-explain")?;
-    let got = read(&service, &key, consistency, min, explain).await?;
-    Ok(show(&service, &key, &got, form, &parts.headers))
+    let Some(mut wait) = Wait::of(&parts.headers) else {
+        let got = read(&service, &key, consistency, min, explain).await?;
+        return Ok(show(&service, &key, got, form, &parts.headers));
+    };
+    let request = Request::from_parts(parts, ());
+    let answer = async {
+        loop {
+            let got = read(&service, &key, consistency, min.clone(), explain).await?;
+            if !wait.holds_back(&service, &got) {
+                return Ok::<_, Problem>(show(&service, &key, got, form, request.headers()));
+            }
+            wait.for_change(&service, &key, got).await;
+            // The user may have lost the right meanwhile.
+            admit(&service, &request)?;
+        }
+    };
+    // Boxed, so that other reads need no room for it.
+    let mut response = Box::pin(answer).await.into_response();
+    output::put(response.headers_mut(), "preference-applied", &format!("wait={}", wait.seconds));
+    response.extensions_mut().insert(Waited(wait.waited));
+    Ok(response)
 }
 
 /// Answers `PUT`.
@@ -68,7 +90,7 @@ pub(super) async fn delete(
     if context.is_none() && write.conditions.is_empty() && !service.requires_context(&write.key).await? {
         let got = read(&service, &write.key, write.consistency, None, write.explain).await?;
         if got.is_nothing_to_delete(write.request) {
-            return Ok(show(&service, &write.key, &got, Form::Plain, &parts.headers));
+            return Ok(show(&service, &write.key, got, Form::Plain, &parts.headers));
         }
         context = Some(got.context);
     }
@@ -170,9 +192,7 @@ async fn read(
 ) -> Result<Got, Problem> {
     let Consistency { r, pr, timeout_ms, .. } = consistency;
     let get = request::Get { key: key.clone(), r, pr, min, explain };
-    let mut got = keys::get(service, timeout_ms, get).await?;
-    keys::as_json(&mut got.record);
-    Ok(got)
+    Ok(keys::get(service, timeout_ms, get).await?)
 }
 
 pub(super) async fn answer(service: &Service, write: &Write, put: Put) -> Result<Response<Body>, Problem> {
@@ -254,8 +274,10 @@ fn written(service: &Service, write: &Write, done: &Done) -> Response<Body> {
     response
 }
 
-fn show(service: &Service, key: &Key, got: &Got, form: Form, asked: &HeaderMap) -> Response<Body> {
+fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMap) -> Response<Body> {
     let now_ms = got.now_ms;
+    let kind = got.record.values(now_ms).find_map(elements_of).map(|elements| elements.kind());
+    keys::as_json(&mut got.record);
     let view = got.record.view(got.mode, now_ms);
     let values = output::shown(&got.record, got.mode, now_ms);
     // If the key was never written, there is no context to give back.
@@ -316,6 +338,9 @@ fn show(service: &Service, key: &Key, got: &Got, form: Form, asked: &HeaderMap) 
     }
     if view != View::Missing {
         output::put(headers, "etag", &etag);
+    }
+    if let Some(kind) = kind {
+        output::put(headers, "gramme-type", kind.name());
     }
     browsers::disarm(headers);
     output::put(headers, "vary", "accept");
