@@ -44,7 +44,7 @@ type attempt struct {
 
 func newAttempt(n *node, ask *ask, extra string, ends time.Time) *attempt {
 	ctx, cancel := context.WithDeadline(context.Background(), ends)
-	n.begin()
+	n.begin(ask)
 	return &attempt{node: n, ask: ask, ends: ends, extra: extra, ctx: ctx, cancel: cancel, written: make(chan error, 1)}
 }
 
@@ -185,5 +185,5 @@ func (a *attempt) end(mayStay bool) {
 		a.line = nil
 	}
 	a.cancel()
-	a.node.end()
+	a.node.end(a.ask)
 }

@@ -47,7 +47,7 @@ func NewBucket[T any](db DB, name string, merge func(a, b T) T, options ...Bucke
 
 // Get returns the value of a key, or ErrMissing. It merges several values, and writes nothing.
 func (b *Bucket[T]) Get(ctx context.Context, key string) (T, error) {
-	found, err := b.read(ctx, key, http.MethodGet, nil)
+	found, err := b.read(ctx, key, http.MethodGet, known{})
 	if err == nil && !found.has {
 		err = ErrMissing
 	}
@@ -115,7 +115,7 @@ func (b *Bucket[T]) readToUpdate(ctx context.Context, key string) (found[T], err
 	if _, err := b.settings(ctx); err != nil {
 		return found[T]{}, err
 	}
-	return b.read(ctx, key, http.MethodGet, nil)
+	return b.read(ctx, key, http.MethodGet, known{})
 }
 
 // leave ends an update that writes nothing.
@@ -147,7 +147,7 @@ func (b *Bucket[T]) writeUpdate(ctx context.Context, key string, found found[T],
 			(failure.problem != "too_many_siblings" && failure.problem != "precondition_failed") {
 			return result, err
 		}
-		if found, err = b.read(ctx, key, http.MethodGet, nil); err != nil {
+		if found, err = b.read(ctx, key, http.MethodGet, known{}); err != nil {
 			return result, err
 		}
 		if found.has {
@@ -224,7 +224,7 @@ func (b *Bucket[T]) lookToDelete(ctx context.Context, key string) (found[T], err
 		isStrict = settings.RequireContext
 	}
 	if isStrict {
-		return b.read(ctx, key, http.MethodHead, nil)
+		return b.read(ctx, key, http.MethodHead, known{})
 	}
 	return found[T]{}, nil // the node reads the key, and deletes what it finds
 }

@@ -90,14 +90,17 @@ func (x *exchange) call(ctx context.Context, ask *ask, first *node) (*answer, er
 	if ctx.Err() != nil {
 		return nil, cancelled(ctx, ask.doubt, ask)
 	}
-	select {
-	case x.turns <- struct{}{}:
-		defer func() { <-x.turns }()
-	case <-ctx.Done():
-		return nil, cancelled(ctx, ask.doubt, ask)
+	if ask.held == 0 { // other calls must not wait behind a read that waits
+		select {
+		case x.turns <- struct{}{}:
+			defer func() { <-x.turns }()
+		case <-ctx.Done():
+			return nil, cancelled(ctx, ask.doubt, ask)
+		}
 	}
 	x.keepUp()
-	c := call{exchange: x, ask: ask, order: x.order(ask, first), most: x.earn(), ends: time.Now().Add(x.timeout), doubt: ask.doubt}
+	ends := time.Now().Add(x.timeout).Add(ask.held)
+	c := call{exchange: x, ask: ask, order: x.order(ask, first), most: x.earn(), ends: ends, doubt: ask.doubt}
 	c.came = make(chan ending, len(c.order)) // so that no attempt waits for a reader
 	defer func() {
 		for _, attempt := range c.running {
@@ -249,7 +252,7 @@ func (c *call) take(end ending) *answer {
 		problem = answer.problem()
 	}
 	if !problem.retryable {
-		node.answered(time.Since(end.attempt.sent()))
+		node.answered(c.ask, time.Since(end.attempt.sent()))
 		if id := node.member(); c.ask.writes && id != "" && id != answer.headers.Get("Gramme-Node") {
 			c.hurry() // the node was no home of the key, and has passed the write on
 		}

@@ -8,8 +8,6 @@ import (
 	"time"
 )
 
-const siblings = "application/vnd.gramme.siblings+json"
-
 // found is what a read has found under a key.
 type found[T any] struct {
 	value     T
@@ -54,16 +52,21 @@ func (s sibling) body() []byte {
 func (b *Bucket[T]) look(ctx context.Context, key string) (found[T], error) {
 	settings, err := b.settings(ctx)
 	if err == nil && (settings.RequireContext || settings.Mode == "siblings") {
-		return b.read(ctx, key, http.MethodHead, nil)
+		return b.read(ctx, key, http.MethodHead, known{})
 	}
 	return found[T]{}, err // the node replaces what it finds. A user who may only write leaves it to the node
 }
 
-func (b *Bucket[T]) read(ctx context.Context, key, method string, headers map[string]string) (found[T], error) {
-	isFollowed := headers != nil
-	ask, err := b.ask(method, key, headers, nil)
+func (b *Bucket[T]) read(ctx context.Context, key, method string, had known) (found[T], error) {
+	ask, err := b.ask(method, key, nil, nil)
 	if err != nil {
 		return found[T]{}, err
+	}
+	if had.tag != "" {
+		ask.headers["If-None-Match"] = had.tag
+	}
+	if had.waits {
+		ask.hold(followWait)
 	}
 	least := b.seen.get(ask.path)
 	if least != "" {
@@ -82,8 +85,7 @@ func (b *Bucket[T]) read(ctx context.Context, key, method string, headers map[st
 				return f, failure
 			}
 			b.seen.forget(ask.path) // it is of another cluster
-			delete(ask.headers, "Gramme-Min")
-			return b.read(ctx, key, method, headers)
+			return b.read(ctx, key, method, had)
 		}
 		var err error
 		if f.context, err = b.note(ask.path, answer); err != nil {
@@ -99,7 +101,7 @@ func (b *Bucket[T]) read(ctx context.Context, key, method string, headers map[st
 		}
 		text := string(answer.body)
 		f.versions = []sibling{{Text: &text}}
-		if answer.status == http.StatusConflict || isFollowed {
+		if answer.status == http.StatusConflict {
 			var told struct {
 				Siblings []sibling `json:"siblings"`
 			}

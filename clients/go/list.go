@@ -14,9 +14,8 @@ import (
 )
 
 const (
-	barrenMax     = 4                // attempts in a row that bring no key, after which a list fails; more if there are more nodes
-	lineMax       = 496 << 20        // bytes of a line of a list: a key with all its values
-	followSilence = 10 * time.Second // how long Follow goes on while no node can serve it
+	barrenMax = 4         // attempts in a row that bring no key, after which a list fails; more if there are more nodes
+	lineMax   = 496 << 20 // bytes of a line of a list: a key with all its values
 )
 
 // Each calls visit with all keys and their values, in the order of the ring.
@@ -35,49 +34,6 @@ func (b *Bucket[T]) Each(ctx context.Context, visit func(key string, value T) er
 // Keys calls visit with all keys, without their values. See Each.
 func (b *Bucket[T]) Keys(ctx context.Context, visit func(key string) error, options ...ListOption) error {
 	return b.list(ctx, "0", options, func(key string, _ entry) error { return visit(key) })
-}
-
-// Follow calls visit with what the key has now, and then with each new state. If the key has no value, that is the zero value of T.
-//
-// Follow looks every second. It ends when visit returns an error, or when ctx ends.
-func (b *Bucket[T]) Follow(ctx context.Context, key string, visit func(value T) error, options ...FollowOption) error {
-	given := choices{every: time.Second}
-	for _, option := range options {
-		option.set(&given)
-	}
-	if given.wrong != nil {
-		return given.wrong
-	}
-	last, isFirst := "", true
-	for heard := time.Now(); ; {
-		headers := map[string]string{"Accept": siblings}
-		if last != "" {
-			headers["If-None-Match"] = last
-		}
-		found, err := b.read(ctx, key, http.MethodGet, headers)
-		var failure *Error
-		if errors.As(err, &failure) && failure.Retryable() && time.Since(heard) < followSilence {
-			err = nil // another node may answer the next time
-		} else if err != nil {
-			return err
-		} else {
-			heard = time.Now()
-			if isFirst || found.tag != last {
-				last, isFirst = found.tag, false
-				err = visit(found.value)
-			}
-		}
-		if err != nil {
-			return unlessStopped(err)
-		}
-		timer := time.NewTimer(given.every)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			return cancelled(ctx, false, &ask{})
-		}
-	}
 }
 
 func unlessStopped(err error) error {
@@ -173,7 +129,7 @@ func (x *exchange) entries(ctx context.Context, node *node, ask *ask, visit func
 		}
 		return errVisit{answer.failure()}
 	}
-	node.answered(time.Since(attempt.sent()))
+	node.answered(attempt.ask, time.Since(attempt.sent()))
 	lines := bufio.NewReaderSize(paced{attempt.line, head.Body}, 64<<10)
 	for {
 		line, err := readLine(lines)

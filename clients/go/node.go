@@ -47,17 +47,21 @@ func (n *node) avoid() {
 }
 
 // begin counts a request. If this node has failed, one call at a time tries it again.
-func (n *node) begin() {
+func (n *node) begin(ask *ask) {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
 	n.avoid()
-	n.open++
+	if ask.held == 0 {
+		n.open++
+	}
 }
 
-func (n *node) end() {
+func (n *node) end(ask *ask) {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
-	n.open--
+	if ask.held == 0 {
+		n.open--
+	}
 }
 
 func (n *node) failed() {
@@ -69,12 +73,14 @@ func (n *node) failed() {
 	n.avoid()
 }
 
-func (n *node) answered(took time.Duration) {
+func (n *node) answered(ask *ask, took time.Duration) {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
 	n.failures, n.avoidUntil = 0, time.Time{}
-	n.usual = (4*n.usual + took) / 5
-	n.heard = time.Now()
+	if ask.held == 0 {
+		n.usual = (4*n.usual + took) / 5
+		n.heard = time.Now()
+	}
 }
 
 // load returns how long a request to this node may take. A slow one is forgotten, so that the node gets others again.

@@ -52,7 +52,7 @@ type Prefix string
 // After is a key of an earlier list, such as that of the Conflict which ended it. The list goes on after it.
 type After string
 
-// Every is how long Follow waits before it looks again. By default that is a second.
+// Every is how soon Follow asks again if a node fails, or does not wait for changes. By default that is a second.
 type Every time.Duration
 
 // choices are what options say.

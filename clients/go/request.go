@@ -32,6 +32,7 @@ type ask struct {
 	once    bool          // whether a second attempt would be a second write
 	wait    time.Duration // how long a node may take: a little more than it gives itself, so that it can say what became of it
 	silence time.Duration // how long a node may be silent before the client asks another as well
+	held    time.Duration // how long the node may hold its answer back, until the key changes. Such a read is no load for it
 }
 
 var granted = regexp.MustCompile(`timeout=\s*(\d+)\s*(m?)s`)
@@ -63,6 +64,11 @@ func newAsk(method, path string, headers map[string]string, body []byte, consist
 		method: method, path: path, headers: headers, body: body, writes: method != http.MethodGet && method != http.MethodHead,
 		wait: nodeTime + slack + longer, silence: patience + longer,
 	}
+}
+
+func (a *ask) hold(longest time.Duration) {
+	a.headers["Prefer"] = fmt.Sprintf("wait=%d", longest/time.Second)
+	a.held, a.wait, a.silence = longest, a.wait+longest, a.silence+longest
 }
 
 // transfer returns how long so many bytes take.

@@ -193,6 +193,10 @@ export interface Bucket<V = any> extends AsyncIterable<[key: string, value: V]> 
   /** Goes through all keys that begin with `prefix`, without their values. See `items`. */
   keys(options?: ListOptions): AsyncGenerator<string, void, undefined>;
 
-  /** Yields what the key has now, and then each new state. Looks every second, or every so many milliseconds. */
+  /**
+   * Yields what the key has now, and then each new state as soon as it is written. Of quick changes it may skip some.
+   *
+   * If a node fails or does not wait for changes, it asks again after a second, or after `every` milliseconds.
+   */
   follow(key: Key, options?: CallOptions & { every?: number | undefined }): AsyncGenerator<V | undefined, void, undefined>;
 }

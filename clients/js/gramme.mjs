@@ -59,12 +59,12 @@ const BUCKETS_MAX = 1000; // buckets whose settings the client remembers
 const MERGES_MAX = 10; // how often one update merges its result with what others have written meanwhile
 const SESSION_KEYS = 16; // keys that a session remembers
 const SESSION_TOKEN_MAX = 3800; // characters of its token; browsers take cookies of 4096
+const FOLLOW_WAIT = 10_000; // how long a node may wait for a change; a node that hangs delays `follow` by as much
 const FOLLOW_SILENCE = 10_000; // how long `follow` goes on while no node can serve it
 const BARREN_MAX = 4; // attempts in a row that bring no key, after which a list fails; more if there are more nodes
 const SAMPLES_MAX = 20; // samples of `check`, which tries every three of them
 
 const DEV_NODES = 'http://127.0.0.1:7400,http://127.0.0.1:7410,http://127.0.0.1:7420';
-const SIBLINGS = 'application/vnd.gramme.siblings+json';
 const CROWDED = ['too_many_siblings', 'precondition_failed'];
 const KV = '/v1/kv/';
 
@@ -357,22 +357,27 @@ class Bucket {
     return this.items();
   }
 
-  /** Yields what the key has now, and then each new state. Looks every second. */
+  /** Yields what the key has now, and then each new state as soon as it is written. */
   async *follow(key, given) {
     const { every = 1000, signal } = options(given, 'follow', 'every', 'signal');
-    let tag;
-    for (let heard = now(); ; await soonest([], every, signal)) {
+    const seen = this.#seen ?? new Seen(''); // in a session, no node answers with an older state
+    let [tag, givesUp] = [undefined, undefined];
+    for (;;) {
+      const asked = now();
       let found;
       try {
-        found = await this.#read(key, { headers: { Accept: SIBLINGS, ...(tag && { 'If-None-Match': tag }) }, signal });
+        found = await this.#read(key, { known: tag, waits: tag !== undefined && givesUp === undefined, seen, signal });
+        givesUp = undefined;
       } catch (error) {
-        if (!error?.retryable || now() > heard + FOLLOW_SILENCE) throw error;
-        continue;
+        givesUp ??= now() + FOLLOW_SILENCE;
+        if (!error?.retryable || now() > givesUp) throw error;
       }
-      heard = now();
-      if (found.tag === tag) continue;
-      tag = found.tag;
-      yield found.value;
+      if (found && found.tag !== tag) {
+        tag = found.tag;
+        yield found.value;
+      } else {
+        await soonest([], Math.max(0, asked + every - now()), signal);
+      }
     }
   }
 
@@ -397,24 +402,27 @@ class Bucket {
   /**
    * Returns what is under a key: its `value`, the `context`, and the `node` that answered, which is the best one for the write
    * that follows. `tag` is the ETag, and empty if the key has no value. `versions` has all values, as the bytes that are stored.
+   * If the key still has the `known` tag, only that comes back. With `waits`, the node then waits for another state.
    */
-  #read(key, { headers, method = 'GET', signal }) {
-    const ask = this.#ask(method, key, headers);
-    const least = this.#seen?.get(ask.path);
+  #read(key, how) {
+    const { method = 'GET', known, waits, seen = this.#seen, signal } = how;
+    const ask = this.#ask(method, key, known ? { 'If-None-Match': known } : {});
+    if (waits) ask.hold(FOLLOW_WAIT);
+    const least = seen?.get(ask.path);
     if (least) ask.headers['Gramme-Min'] = least;
     return this.#send(ask, signal, (answer) => {
       if (answer.status === 304) return { tag: ask.headers['If-None-Match'] };
       if (![200, 404, 409].includes(answer.status)) {
         const problem = Problem.of(answer);
         if (!least || problem.type !== 'bad_context') throw problem.error(answer);
-        this.#seen.delete(ask.path); // it is of another cluster
-        return this.#read(key, { headers, method, signal });
+        seen.delete(ask.path); // it is of another cluster
+        return this.#read(key, how);
       }
-      const context = this.#note(ask.path, answer);
+      const context = this.#note(ask.path, answer, seen);
       const tag = answer.status === 404 ? '' : (answer.headers.etag ?? `"${context}"`); // a proxy may have dropped it
       const found = { context, node: answer.node, tag };
       if (method === 'HEAD' || !tag) return found;
-      const isList = answer.status === 409 || headers;
+      const isList = answer.status === 409;
       found.versions = isList ? readJson(answer, (said) => versionsOf(said.siblings)) : [{ value: answer.body }];
       found.value = this.#merged(key, found);
       return found;
@@ -520,12 +528,12 @@ class Bucket {
   }
 
   /** Returns the context of an answer, and lets the session remember it. */
-  #note(path, answer) {
+  #note(path, answer, seen = this.#seen) {
     const context = answer.headers['gramme-context'];
     if (!answer.headers['gramme-node'] || (!context && answer.status !== 404)) {
       throw notUnderstood(answer, 'it has no Gramme-Context');
     }
-    if (context) this.#seen?.note(path, context);
+    if (context) seen?.note(path, context);
     return context;
   }
 
@@ -574,6 +582,8 @@ class Ask {
   once = false;
   /** Tells where the key lies on the ring. */
   position = undefined;
+  /** How long the node may hold its answer back, until the key changes. Such a read is no load for it. */
+  held = 0;
 
   constructor(method, path, headers, body, consistency = '') {
     this.method = method;
@@ -594,6 +604,13 @@ class Ask {
     this.wait = NODE_TIME + SLACK + longer;
     /** How long a node may be silent before the client asks another as well. */
     this.patience = PATIENCE + longer;
+  }
+
+  hold(time) {
+    this.headers.Prefer = `wait=${time / 1000}`;
+    this.held = time;
+    this.wait += time;
+    this.patience += time;
   }
 }
 
@@ -820,7 +837,7 @@ class Attempt {
     this.ask = ask;
     this.ends = ends;
     node.avoid(); // if this node has failed, one call at a time tries it again
-    node.open += 1;
+    if (!ask.held) node.open += 1;
     const headers = { ...ask.headers, ...authorization, ...(doubt && { 'Gramme-Retry': '1' }) };
     const request = (node.isSecure ? https : http).request({ ...node.at, method: ask.method, path: ask.path, headers });
     this.#request = request;
@@ -909,7 +926,7 @@ class Attempt {
   }
 
   #over() {
-    if (!this.#isOver) this.node.open -= 1;
+    if (!this.#isOver && !this.ask.held) this.node.open -= 1;
     this.#isOver = true;
     this.#cancel();
   }
@@ -994,6 +1011,7 @@ class Exchange {
   /** Sends a request until a node serves it. The client prefers `first` while that node is well. */
   async call(ask, signal, first) {
     signal?.throwIfAborted();
+    if (ask.held) return this.#call(ask, signal, first); // other calls must not wait behind it
     if (this.#calls >= CALLS_MAX) await this.#turn(signal);
     else this.#calls += 1;
     try {
@@ -1033,7 +1051,7 @@ class Exchange {
     const order = this.#order(ask, first);
     this.#retries = Math.min(this.#retries + 0.1, RETRIES_MAX);
     const most = this.#retries >= 1 ? ATTEMPTS_MAX : 1;
-    const ends = now() + this.#timeout;
+    const ends = now() + this.#timeout + ask.held;
     const running = new Map(); // attempts, each with the promise of its end
     const met = new Map(); // what failed, and the nodes where it did
     const meet = (what, { url }) => met.set(what, [...(met.get(what) ?? []), url]);
@@ -1075,7 +1093,7 @@ class Exchange {
         }
         const problem = answer.status >= 500 || answer.status === 429 ? Problem.of(answer) : undefined;
         if (!problem?.retryable) {
-          attempt.node.answered(now() - attempt.begun);
+          attempt.node.answered(ask.held ? attempt.node.usual : now() - attempt.begun);
           // If another node answers a write, the asked one was no home of the key, and has passed the write on.
           if (ask.writes && attempt.node.id && attempt.node.id !== answer.headers['gramme-node']) this.#hurry();
           answer.doubt = doubt;

@@ -85,6 +85,7 @@ _BUCKETS_MAX = 1000  # buckets whose settings the client remembers
 _MERGES_MAX = 10  # how often one update merges its result with what others have written meanwhile
 _SESSION_KEYS = 16  # keys that a session remembers
 _SESSION_TOKEN_MAX = 3800  # characters of its token; browsers take cookies of 4096
+_FOLLOW_WAIT = 10  # how long a node may wait for a change; a node that hangs delays `follow` by as much
 _FOLLOW_SILENCE = 10.0  # how long `follow` goes on while no node can serve it
 _BARREN_MAX = 4  # attempts in a row that bring no key, after which a list fails; more if there are more nodes
 _SAMPLES_MAX = 20  # samples of `check`, which tries every three of them
@@ -92,7 +93,6 @@ _THREADS_MAX = 64  # calls of an asyncio client at the same time
 _PAGE = 100  # items of a list that an asyncio client takes at once
 
 _DEV_NODES = "http://127.0.0.1:7400,http://127.0.0.1:7410,http://127.0.0.1:7420"
-_SIBLINGS = "application/vnd.gramme.siblings+json"
 _CROWDED = "too_many_siblings", "precondition_failed"
 
 # ---------------------------------------------------------------------------------------------------------------------
@@ -390,31 +390,39 @@ class Bucket(Generic[V]):
         return self.items()
 
     def follow(self, key: Key, *, every: float = 1.0) -> Iterator[V | None]:
-        """Yields what the key has now, and then each new state. Looks every second."""
-        for state in self._states(key):
-            if state is None:
-                time.sleep(every)
-            else:
+        """Yields what the key has now, and then each new state as soon as it is written. Of quick changes it may skip some.
+
+        If a node fails or does not wait for changes, it asks again after `every` seconds.
+        """
+        for state in self._states(key, every):
+            if isinstance(state, tuple):
                 yield state[0]
+            else:
+                time.sleep(state)
 
     # What follows is for this class and AsyncBucket.
 
-    def _states(self, key: Key) -> Iterator[tuple[V | None] | None]:
-        """Yields each new state, as a tuple of one, and None whenever it is time to wait."""
+    def _states(self, key: Key, every: float) -> Iterator[tuple[V | None] | float]:
+        """Yields for each read the new state as a tuple of one, or else the seconds until the next read."""
+        bucket = copy.copy(self)
+        bucket._seen = _Seen() if self._seen is None else self._seen  # in a session, no node answers with an older state
         tag: str | None = None
-        heard = time.monotonic()
+        gives_up = math.inf
         while True:
+            asked = time.monotonic()
             try:
-                found = self._read(key, {"Accept": _SIBLINGS, **({"If-None-Match": tag} if tag else {})})
+                found = bucket._read(key, known=tag, waits=tag is not None and gives_up == math.inf)
             except Error as error:
-                if not error.retryable or time.monotonic() > heard + _FOLLOW_SILENCE:
+                gives_up = min(gives_up, time.monotonic() + _FOLLOW_SILENCE)
+                if not error.retryable or time.monotonic() > gives_up:
                     raise
             else:
-                heard = time.monotonic()
+                gives_up = math.inf
                 if found.tag != tag:
                     tag = found.tag
                     yield (found.value,)
-            yield None
+                    continue
+            yield max(0.0, asked + every - time.monotonic())
 
     def _settings(self) -> dict[str, Any]:
         settings = self._exchange.settings(self.name)
@@ -436,8 +444,11 @@ class Bucket(Generic[V]):
         self._settings()
         return self._read(key)
 
-    def _read(self, key: Key, headers: dict[str, str] | None = None, method: str = "GET") -> _Found:
-        ask = self._ask(method, key, headers or {})
+    def _read(self, key: Key, method: str = "GET", known: str | None = None, waits: bool = False) -> _Found:
+        """Reads a key, unless it still has the `known` tag. With `waits`, the node then waits for another state."""
+        ask = self._ask(method, key, {"If-None-Match": known} if known else {})
+        if waits:
+            ask.hold(_FOLLOW_WAIT)
         least = self._seen.get(ask.path) if self._seen is not None else None
         if least:
             ask.headers["Gramme-Min"] = least
@@ -449,13 +460,13 @@ class Bucket(Generic[V]):
                 problem = _Problem.of(answer)
                 if least and self._seen is not None and problem.type == "bad_context":  # it is of another cluster
                     self._seen.pop(ask.path, None)
-                    return self._read(key, headers, method)
+                    return self._read(key, method, known, waits)
                 raise problem.error(answer)
             context = self._note(ask, answer)
             tag = "" if answer.status == 404 else answer.headers.get("ETag") or f'"{context}"'  # a proxy may have dropped it
             if method == "HEAD" or not tag:
                 return _Found(None, context, answer.node, tag)
-            if answer.status == 409 or headers:
+            if answer.status == 409:
                 versions = _read_json(answer, lambda said: _versions(said["siblings"]))
             else:
                 versions = [Version(answer.body, "", "", "")]
@@ -727,14 +738,14 @@ class AsyncBucket(Generic[V]):
         return self.items()
 
     async def follow(self, key: Key, *, every: float = 1.0) -> AsyncIterator[V | None]:
-        """Yields what the key has now, and then each new state. Looks every second."""
-        states = self._bucket._states(key)
+        """Yields what the key has now, and then each new state; see `Bucket.follow`."""
+        states = self._bucket._states(key, every)
         while True:
-            state: tuple[V | None] | None = await self._run(next, states)
-            if state is None:
-                await asyncio.sleep(every)
-            else:
+            state = await self._run(states.__next__, threads=_OwnThread())
+            if isinstance(state, tuple):
                 yield state[0]
+            else:
+                await asyncio.sleep(state)
 
     async def _each(self, items: Iterator[T]) -> AsyncIterator[T]:
         failed: Error | None = None
@@ -750,9 +761,9 @@ class AsyncBucket(Generic[V]):
                 return
         raise failed
 
-    async def _run(self, call: Callable[..., T], *arguments: Any) -> T:
+    async def _run(self, call: Callable[..., T], *arguments: Any, threads: concurrent.futures.Executor | None = None) -> T:
         """Makes a call on a thread. The call goes on if the program no longer waits for it."""
-        threads = self._bucket._exchange.threads()
+        threads = threads or self._bucket._exchange.threads()
         try:
             return await asyncio.get_running_loop().run_in_executor(threads, call, *arguments)
         except Error as error:
@@ -762,6 +773,22 @@ class AsyncBucket(Generic[V]):
                 error._resolve = functools.partial(self._run, error._resolve)
             raise
 
+
+class _OwnThread(concurrent.futures.Executor):
+    """Gives a read that waits a thread of its own, so that it delays neither other calls nor the end of the program."""
+
+    def submit(self, call: Callable[..., T], /, *arguments: Any, **named: Any) -> concurrent.futures.Future[T]:
+        result: concurrent.futures.Future[T] = concurrent.futures.Future()
+        result.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                result.set_result(call(*arguments, **named))
+            except BaseException as error:
+                result.set_exception(error)
+
+        threading.Thread(target=run, name="gramme follow", daemon=True).start()
+        return result
 
 
 # ---------------------------------------------------------------------------------------------------------------------
@@ -799,6 +826,14 @@ class _Ask:
         """How long a node may take: a little more than it gives itself, so that it can still say what became of it."""
         self.patience = _PATIENCE + longer
         """How long a node may be silent before the client asks another as well."""
+        self.held = 0
+        """How long the node may hold its answer back, until the key changes."""
+
+    def hold(self, seconds: int) -> None:
+        self.headers["Prefer"] = f"wait={seconds}"
+        self.held = seconds
+        self.wait += seconds
+        self.patience += seconds
 
 
 class _Answer:
@@ -994,7 +1029,8 @@ class _Attempt:
         node.avoid()  # if this node has failed, one call at a time tries it again
         self.line = node.connection(ends - self.begun)
         self.sock = self.line.sock
-        node.attempts.add(self)
+        if not ask.held:  # a read that waits is no load
+            node.attempts.add(self)
         try:
             self.sock.settimeout(ask.wait)
             retry = {"Gramme-Retry": "1"} if doubt else {}
@@ -1113,7 +1149,7 @@ class _Exchange:
         order = self._order(ask.position, first)
         self._retries = min(self._retries + 0.1, _RETRIES_MAX)
         attempts_max = _ATTEMPTS_MAX if self._retries >= 1 else 1
-        ends = time.monotonic() + self._timeout
+        ends = time.monotonic() + self._timeout + ask.held
         running: list[_Attempt] = []
         reached, doubt = 0, ask.doubt
         met: dict[str, list[str]] = {}
@@ -1158,7 +1194,7 @@ class _Exchange:
                 running.remove(attempt)
                 problem = _Problem.of(answer) if answer.status >= 500 or answer.status == 429 else None
                 if problem is None or not problem.retryable:
-                    attempt.node.answered(time.monotonic() - attempt.begun)
+                    attempt.node.answered(attempt.node.usual if ask.held else time.monotonic() - attempt.begun)
                     if ask.writes and attempt.node.id not in (None, answer.headers.get("Gramme-Node")):
                         self._hurry()  # the node was no home of the key, and has passed the write on
                     answer.doubt = doubt

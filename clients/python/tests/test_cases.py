@@ -47,6 +47,8 @@ class Caller:
         if call["call"] == "update":
             add = arguments.pop("add")
             arguments["change"] = lambda value: runs.append(value) or (add and union(value or [], [add]))
+        if call["call"] == "follow":
+            arguments["count"] = len(call["returns"])
         try:
             returned = getattr(self, call["call"])(*([call["key"]] if "key" in call else []), **arguments)
         except gramme.Error as error:
@@ -85,8 +87,8 @@ class Caller:
     def items(self):
         return [list(item) for item in self.wait(self.bucket.items(), -1)]
 
-    def follow(self, key):
-        return self.wait(self.bucket.follow(key, every=0), 4)
+    def follow(self, key, count):
+        return self.wait(self.bucket.follow(key, every=0), count)
 
     def again(self):
         return self.wait(self.error.again())

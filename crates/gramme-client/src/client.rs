@@ -8,7 +8,7 @@ use crate::list::{List, Listing};
 use crate::problem::refusal;
 use crate::request::{Ask, Read, SIBLINGS_JSON, Write, key_path};
 use crate::session::Session;
-use crate::value::{self, Got, Sibling, Siblings, Via, Written, context_of};
+use crate::value::{self, Got, Sibling, Siblings, Via, Written, context_of, got_of};
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use serde_json::{Value as Json, json};
@@ -113,13 +113,7 @@ impl Client {
     ) -> Result<(Got, Via), Error> {
         let answer = self.read(Ask::read(Method::GET, bucket, key.as_ref(), read)?).await?;
         let via = Via::of(&answer);
-        let got = match answer.status {
-            StatusCode::OK => value::one(answer),
-            StatusCode::CONFLICT => value::siblings(&answer).map(Got::Siblings),
-            StatusCode::NOT_FOUND => Ok(context_of(&answer).map_or(Got::Missing, Got::Deleted)),
-            _ => Err(refusal(&answer)),
-        };
-        Ok((got.map_err(Error::of_read)?, via))
+        Ok((got_of(answer)?, via))
     }
 
     /// Returns every version of a key with its name, time and author, even if there is only one. A deleted key has only

@@ -182,7 +182,7 @@ impl Exchange {
         let run = self.run(ask, order, &mut course);
         let result = match self.limit {
             None => run.await,
-            Some(limit) => match timeout(limit, run).await {
+            Some(limit) => match timeout(limit.saturating_add(ask.held), run).await {
                 Ok(result) => result,
                 Err(_) => {
                     course.doubt |= ask.writes() && course.reached > 0;
@@ -281,9 +281,13 @@ impl Exchange {
 
     async fn attempt(&self, node: &str, ask: &Ask, retry: bool, wait: Duration) -> Ended {
         let begun = Instant::now();
-        self.nodes().begun(node);
+        // A read that waits says nothing of how busy or how fast its node is.
+        let is_load = ask.held.is_zero();
         let ended = {
-            let _open = Open { exchange: self, node };
+            let _open = is_load.then(|| {
+                self.nodes().begun(node);
+                Open { exchange: self, node }
+            });
             self.attempt_once(node, ask, retry, wait).await
         };
         match &ended {
@@ -296,7 +300,7 @@ impl Exchange {
             }
             Ended::Answered(answer) => {
                 self.nodes().answered(node);
-                if ask.key.is_some() {
+                if ask.key.is_some() && is_load {
                     self.nodes().took(node, Instant::now(), begun.elapsed());
                 }
                 if ask.key.is_some()

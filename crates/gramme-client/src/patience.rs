@@ -7,13 +7,14 @@ use std::time::Duration;
 /// How long an attempt may take: a little more than the servers' deadline, so that they can still report the outcome.
 pub(crate) fn wait(ask: &Ask) -> Duration {
     let slack = Duration::from_millis(ANSWER_SLACK_MS);
-    ask.granted.unwrap_or_default().max(Duration::from_millis(REQUEST_MS)) + slack + transfer(ask.body.len())
+    let granted = ask.granted.unwrap_or_default().max(Duration::from_millis(REQUEST_MS));
+    granted + ask.held + slack + transfer(ask.body.len())
 }
 
 /// How long a node may be silent before the client asks another as well; more if the caller's deadline is longer.
 pub(crate) fn patience(ask: &Ask) -> Duration {
     let longer = ask.granted.unwrap_or_default().saturating_sub(Duration::from_millis(REQUEST_MS));
-    Duration::from_millis(CLIENT_ATTEMPT_MS) + longer + transfer(ask.body.len())
+    Duration::from_millis(CLIENT_ATTEMPT_MS) + longer + ask.held + transfer(ask.body.len())
 }
 
 pub(crate) fn transfer(bytes: usize) -> Duration {

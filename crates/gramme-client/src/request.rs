@@ -75,6 +75,8 @@ pub(crate) struct Ask {
     pub(crate) retry: bool,
     /// Whether a second attempt would be a second write.
     pub(crate) once: bool,
+    /// How long the node may hold its answer back, until the key changes.
+    pub(crate) held: Duration,
 }
 
 impl Ask {
@@ -89,6 +91,7 @@ impl Ask {
             read_at: None,
             retry: false,
             once: false,
+            held: Duration::ZERO,
         }
     }
 
@@ -196,6 +199,10 @@ impl Ask {
             self.headers.insert(header, value);
         }
         Ok(self)
+    }
+
+    pub(crate) fn hold(self, held: Duration) -> Result<Ask, Error> {
+        Ask { held, ..self }.header(HeaderName::from_static("prefer"), &format!("wait={}", held.as_secs()))
     }
 
     pub(crate) fn accept(self, media_type: &'static str) -> Ask {

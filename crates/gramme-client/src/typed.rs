@@ -3,6 +3,7 @@
 
 use crate::client::Client;
 use crate::error::{Error, Kind};
+use crate::follow::States;
 use crate::list::{List, Listing};
 use crate::request::{Ask, Expected, Read, Write};
 use crate::value::{ContextToken, Got, Sibling, Siblings, context_of, lone};
@@ -12,6 +13,7 @@ use hyper::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The keys of a bucket, whose values are of the type `T`.
 ///
@@ -159,6 +161,13 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         Ok(Items { list: self.client.list(&self.name, listing)?, bucket: self.clone() })
     }
 
+    /// Follows a key: gives its value, and then each new one as soon as it is written. Of quick changes it may skip some.
+    pub fn follow(&self, key: impl AsRef<[u8]>) -> Result<Follow<T>, Error> {
+        let read = Read { consistency: self.consistency.clone(), ..Read::default() };
+        let key = key.as_ref().to_vec();
+        Ok(Follow { states: self.client.follow(&self.name, &key, &read)?, key, bucket: self.clone() })
+    }
+
     async fn read(&self, key: &[u8]) -> Result<Got, Error> {
         let read = Read { consistency: self.consistency.clone(), ..Read::default() };
         Ok(self.client.get_with(&self.name, key, &read).await?.0)
@@ -280,6 +289,27 @@ impl<T: Serialize + DeserializeOwned> Items<T> {
             }
         }
         Ok(None)
+    }
+}
+
+/// The values that a key has in the course of time, which the caller reads one by one.
+pub struct Follow<T> {
+    states: States,
+    key: Vec<u8>,
+    bucket: Bucket<T>,
+}
+
+impl<T: Serialize + DeserializeOwned> Follow<T> {
+    /// Sets how soon the client asks again if a node fails, or does not wait for changes. By default that is a second.
+    pub fn every(mut self, every: Duration) -> Follow<T> {
+        self.states.every = every;
+        self
+    }
+
+    /// Waits for the next value; see [`States::next`]. `None` says that the key has no value now: more may follow.
+    pub async fn next(&mut self) -> Result<Option<T>, Error> {
+        let got = self.states.next().await?;
+        self.bucket.merged(&self.key, &got)
     }
 }
 

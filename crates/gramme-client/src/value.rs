@@ -2,10 +2,12 @@
 
 use crate::answer::Answer;
 use crate::error::Error;
+use crate::problem::refusal;
 use crate::request::{ACKS, CONTEXT, EXPLAIN, NODE, REQUEST_ID};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -239,6 +241,17 @@ pub(crate) fn context_of(answer: &Answer) -> Result<ContextToken, Error> {
 
 pub(crate) fn text(headers: &HeaderMap, name: HeaderName) -> Option<String> {
     headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_string)
+}
+
+/// Reads the answer to a read of a key.
+pub(crate) fn got_of(answer: Answer) -> Result<Got, Error> {
+    let got = match answer.status {
+        StatusCode::OK => one(answer),
+        StatusCode::CONFLICT => siblings(&answer).map(Got::Siblings),
+        StatusCode::NOT_FOUND => Ok(context_of(&answer).map_or(Got::Missing, Got::Deleted)),
+        _ => Err(refusal(&answer)),
+    };
+    got.map_err(Error::of_read)
 }
 
 pub(crate) const META_PREFIX: &str = "gramme-meta-";

@@ -9,9 +9,6 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-/// Calls that this client does not have.
-const LEFT_OUT: [&str; 1] = ["follow"];
-
 type Urls = BTreeMap<String, String>;
 /// Those who wait until the node of this name is asked.
 type Waiting = Arc<Mutex<BTreeMap<String, Vec<Sender<()>>>>>;
@@ -25,11 +22,9 @@ async fn this_client_does_what_those_of_other_languages_do() {
     let (mut ran, mut wrong) = (0, Vec::new());
     for file in files {
         let case: Json = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-        if !list(&case["calls"]).any(|call| LEFT_OUT.contains(&call["call"].as_str().unwrap())) {
-            ran += 1;
-            let name = file.file_stem().unwrap().display().to_string();
-            wrong.extend(run(&case).await.into_iter().map(|what| format!("{name}: {what}")));
-        }
+        ran += 1;
+        let name = file.file_stem().unwrap().display().to_string();
+        wrong.extend(run(&case).await.into_iter().map(|what| format!("{name}: {what}")));
     }
     assert!(wrong.is_empty() && ran > 30, "of {ran} cases:\n{}", wrong.join("\n"));
 }
@@ -305,6 +300,13 @@ impl Caller {
                 let (mut all, mut items) = (Vec::new(), bucket.items("")?);
                 while let Some((key, value)) = items.next().await? {
                     all.push(json!([String::from_utf8_lossy(&key), value]));
+                }
+                Ok(all.into())
+            }
+            "follow" => {
+                let (mut all, mut values) = (Vec::new(), bucket.follow(key)?.every(Duration::ZERO));
+                for _ in list(&call["returns"]) {
+                    all.push(values.next().await?);
                 }
                 Ok(all.into())
             }
