@@ -2,10 +2,11 @@
 """Uses the dashboard's data as a person does, in a real browser without a window, at a cluster of three nodes.
 
     scripts/ui.py                     all parts
-    scripts/ui.py mend                only some: mend, hostile, rights
+    scripts/ui.py mend                only some: mend, live, hostile, rights
     scripts/ui.py --sources           with the page's files as they are in the sources, not those in the program
 
 mend makes conflicts through two nodes and resolves them on the page, with the mouse, the keyboard, and on a narrow screen.
+live changes keys while the page shows them, and looks for the latencies from before it was opened.
 hostile stores names and values that would be markup, scripts or unreadable, and looks whether any of it is more than text.
 rights uses the page as users who may do little.
 
@@ -26,7 +27,7 @@ from local import ROOT, Local
 FROM = ROOT / "scripts/ui"
 MADE = ROOT / "target/ui"
 PAGE = ROOT / "crates/gramme-server/src/doors/http/ui"
-PARTS = ["mend", "hostile", "rights"]
+PARTS = ["mend", "live", "hostile", "rights"]
 
 
 def browser():

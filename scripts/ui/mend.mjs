@@ -65,6 +65,7 @@ test('a version that comes while a person merges is not overwritten', async () =
   assert.equal(await page.locator('#merged').inputValue(), 'apples\nplums\npears');
   await page.locator('#merged').fill('my own list');
   await put(2, 'carts', 'eve', 'cherries');
+  await see(page, '#entry-note', 'The key has changed meanwhile');
   await page.getByRole('button', { name: 'Save as the only version' }).click();
   await see(page, '#entry-note', 'Nothing was saved');
   await see(page, '.version', 'cherries');
@@ -95,15 +96,24 @@ test('the cluster part leads to the keys in conflict', async () => {
   assert.ok(await page.getByLabel('Only keys in conflict').isChecked());
 });
 
-test('a bucket that shows what was written last has nothing to choose', async () => {
+test('a version that has lost in a bucket of mode lww can be brought back', async () => {
   await put(0, 'default', 'last', 'first');
   const old = (await ask(0, 'default', 'last')).headers.get('gramme-context');
   await put(0, 'default', 'last', 'second');
   await put(0, 'default', 'last', 'third', { 'gramme-context': old });
   const { page } = await open(browser, '#data/default/last');
   await see(page, '#entry-body', 'Readers get version 1');
-  assert.match(await page.locator('.version').first().textContent(), /third$/);
-  assert.equal(await page.getByRole('button', { name: 'Keep this one' }).count(), 0);
+  assert.equal(await page.locator('.version .value').first().textContent(), 'third');
+  page.on('dialog', (dialog) => dialog.accept());
+  await page.locator('.version', { hasText: 'second' }).getByRole('button', { name: 'Keep this one' }).click();
+  await see(page, '#entry-note', 'Kept');
+  assert.equal(await (await ask(1, 'default', 'last')).text(), 'second');
+
+  await ask(0, 'default', 'last', { method: 'DELETE', headers: { 'gramme-context': old } });
+  await see(page, '#entry-body', 'Readers get no value');
+  await page.getByRole('button', { name: 'Keep this one' }).click();
+  await see(page, '#entry-note', 'Kept');
+  assert.equal(await (await ask(1, 'default', 'last')).text(), 'second');
 });
 
 test('a delete beside a version is told', async () => {

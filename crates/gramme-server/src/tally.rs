@@ -136,11 +136,19 @@ impl Past {
     /// Returns the oldest look, with its age; null if there is none.
     pub(crate) fn json(&self, now: Instant) -> Json {
         let looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        looks.front().map_or(Json::Null, |(at, latency)| {
-            let age_ms = now.saturating_duration_since(*at).as_millis() as u64;
-            json!({ "ms_ago": age_ms, "get": latency["get"], "put": latency["put"] })
-        })
+        looks.front().map_or(Json::Null, |look| look_json(look, now))
     }
+
+    /// Returns all looks with their ages, the oldest first, and then the `present` counts.
+    pub(crate) fn all_json(&self, now: Instant, present: Json) -> Json {
+        let looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        looks.iter().chain([&(now, present)]).map(|look| look_json(look, now)).collect()
+    }
+}
+
+fn look_json((at, latency): &(Instant, Json), now: Instant) -> Json {
+    let age_ms = now.saturating_duration_since(*at).as_millis() as u64;
+    json!({ "ms_ago": age_ms, "get": latency["get"], "put": latency["put"] })
 }
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -200,6 +208,9 @@ mod tests {
         }
         let before = past.json(start + Duration::from_secs(1000));
         assert_eq!(before, json!({ "ms_ago": 310_000, "get": [[32, 690]], "put": [] }));
+        let all = past.all_json(start + Duration::from_secs(1000), json!({ "get": [[32, 1000]], "put": [] }));
+        assert_eq!((&all[0], &all[30]["ms_ago"]), (&before, &json!(10_000)));
+        assert_eq!(all[31], json!({ "ms_ago": 0, "get": [[32, 1000]], "put": [] }));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use crate::cluster::{Cluster, ONE, Shape, THREE};
 use serde_json::Value as Json;
 
-const SCRIPTS: [&str; 24] = [
+const SCRIPTS: [&str; 25] = [
     "main.js",
     "model.js",
     "ring.js",
@@ -21,6 +21,7 @@ const SCRIPTS: [&str; 24] = [
     "differ.js",
     "editor.js",
     "entry.js",
+    "follow.js",
     "json.js",
     "login.js",
     "merging.js",
@@ -164,4 +165,21 @@ fn every_field_that_the_page_reads_is_in_the_answer() {
     assert_eq!(told, Ok(()), "{last:#}");
     assert_eq!((&last["verdict"]["level"], &last["nodes"][2]["says"]), (&"degraded".into(), &Json::Null));
     has(&last["nodes"][2]["problems"][0], &["what", "remedy"]);
+}
+
+#[test]
+fn one_node_tells_the_past_latencies_of_all_that_answer() {
+    let mut cluster = Cluster::start(&THREE);
+    cluster.wait_met(&[0, 1, 2]);
+    cluster.put(1, "/v1/kv/b/k", b"one").is(204);
+    cluster.stop(2);
+    let mut past = Json::Null;
+    let told = crate::cluster::until(|| {
+        past = cluster.get(0, "/v1/cluster/overview/latency").is(200).json();
+        past["nodes"][1]["looks"].as_array().is_some_and(|looks| looks.len() > 1)
+    });
+    assert_eq!((told, &past["nodes"][2]), (Ok(()), &Json::Null), "{past:#}");
+    let present = |node: usize| past["nodes"][node]["looks"].as_array().unwrap().last().unwrap();
+    let has_puts = |node: usize| present(node)["put"][0].is_array();
+    assert_eq!((&present(1)["ms_ago"], has_puts(0), has_puts(1)), (&0.into(), false, true), "{past:#}");
 }

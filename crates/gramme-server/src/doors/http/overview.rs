@@ -5,6 +5,7 @@
 
 mod ask;
 mod change;
+pub(super) mod latency;
 
 use super::cluster;
 use super::input;
@@ -22,9 +23,34 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// The latest overview. While it is fresh, every client that asks gets it.
+/// The latest answers for which this node has asked all members.
 #[derive(Default)]
-pub(crate) struct Overview(Mutex<Option<(Instant, Bytes)>>);
+pub(crate) struct Overview {
+    status: Latest,
+    latency: Latest,
+}
+
+/// While an answer is fresh, every client that asks gets it.
+#[derive(Default)]
+struct Latest(Mutex<Option<(Instant, Bytes)>>);
+
+impl Latest {
+    async fn or(&self, gather: impl Future<Output = Value>) -> Response<Body> {
+        // If this node is already asking the members for another client, waits here and uses the same answer.
+        let mut latest = self.0.lock().await;
+        let text = match &*latest {
+            Some((at, text)) if at.elapsed() < FRESH => text.clone(),
+            _ => {
+                let text = Bytes::from(gather.await.to_string());
+                *latest = Some((Instant::now(), text.clone()));
+                text
+            }
+        };
+        let mut response = Response::new(Body::from(text));
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response
+    }
+}
 
 /// Answers `GET /v1/cluster/overview`.
 pub(super) async fn overview(
@@ -32,19 +58,7 @@ pub(super) async fn overview(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
-    // If this node is already asking the members for another client, waits here and uses the same overview.
-    let mut latest = service.overview.0.lock().await;
-    let text = match &*latest {
-        Some((at, text)) if at.elapsed() < FRESH => text.clone(),
-        _ => {
-            let text = Bytes::from(gather(&service).await.to_string());
-            *latest = Some((Instant::now(), text.clone()));
-            text
-        }
-    };
-    let mut response = Response::new(Body::from(text));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(response)
+    Ok(service.overview.status.or(gather(&service)).await)
 }
 
 async fn gather(service: &Service) -> Value {

@@ -101,6 +101,8 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/cluster/status", User, None, || get(cluster::status)),
     row(Method::GET, "/v1/cluster/ring", User, None, || get(ring::ring)),
     row(Method::GET, "/v1/cluster/overview", All(Metrics), None, || get(overview::overview)),
+    row(Method::GET, "/v1/cluster/overview/latency", All(Metrics), None, || get(overview::latency::of_all)),
+    row(Method::GET, "/v1/cluster/latency", All(Metrics), None, || get(overview::latency::of_node)),
     row(Method::GET, "/v1/cluster/layout", All(Metrics), None, || get(changes::layout)),
     row(Method::GET, "/v1/cluster/history", All(Metrics), None, || get(changes::history)),
     row(Method::GET, "/v1/cluster/plan", All(Metrics), None, || get(plan::plan)),

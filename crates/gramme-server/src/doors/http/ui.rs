@@ -98,6 +98,7 @@ const FILES: &[(&str, &str)] = &[
     ("differ.js", include_str!("ui/differ.js")),
     ("editor.js", include_str!("ui/editor.js")),
     ("entry.js", include_str!("ui/entry.js")),
+    ("follow.js", include_str!("ui/follow.js")),
     ("json.js", include_str!("ui/json.js")),
     ("login.js", include_str!("ui/login.js")),
     ("merging.js", include_str!("ui/merging.js")),

@@ -127,12 +127,7 @@ pub(super) fn parse(
     };
     let key = |arg: &Bytes| Key::new(scope.bucket(), arg).map(Some).map_err(Reply::err);
     let named = keys.iter().map(key).collect::<Result<Vec<_>, _>>()?;
-    let rules = Rules {
-        scope,
-        reads_only: !entry.writes(),
-        named: named.clone(),
-        lists: Rc::default(),
-    };
+    let rules = Rules { scope, reads_only: !entry.writes(), named: named.clone(), lists: Rc::default() };
     let lists = rules.lists.clone();
     let run = move |draft: &mut Draft<'_>| {
         let before = draft.so_far();

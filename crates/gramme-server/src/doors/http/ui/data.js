@@ -107,6 +107,11 @@ export function show(next) {
   }
 }
 
+/** Closes the open key, so that the page no longer follows it. */
+export function leave() {
+  if (place !== null) entry.open({ ...place, key: '' });
+}
+
 function find() {
   const wanted = { bucket: byId('bucket').value.trim(), prefix: byId('prefix').value, conflicts: byId('conflicts').checked };
   const address = link(wanted);

@@ -2,6 +2,7 @@
 
 import { link, name } from './address.js';
 import { editor } from './editor.js';
+import * as follow from './follow.js';
 import { wantToken } from './login.js';
 import { proposal } from './merging.js';
 import { named, shown, styled } from './plain.js';
@@ -40,12 +41,16 @@ function button(words, act) {
   return element;
 }
 
-function factsOf(version) {
+const TYPES = { zset: 'sorted set' };
+/** A collection comes as JSON. If the page wrote that back, it would become a string. */
+const isCollection = (at) => at === 0 && seen.type !== null;
+
+function factsOf(version, at) {
   const facts = [
     ['Written', day(version.time)],
     ['At', shown(nodes.get(version.node) || version.node)],
     ['Size', bytes(version.size)],
-    ['Type', shown(version.content_type || 'none given')],
+    ['Type', shown(isCollection(at) ? TYPES[seen.type] || seen.type : version.content_type || 'none given')],
     ['Expires', version.expires ? day(version.expires) : 'never'],
     ...Object.entries(version.meta).map(([title, text]) => [named(title), shown(text)]),
   ];
@@ -56,8 +61,8 @@ function versionOf(version, at, element) {
   const { length } = seen.versions;
   const article = styled('article', 'version');
   if (length > 1) article.append(made('h3', `Version ${at + 1}`, styled('span', 'quiet', at === 0 ? ' newest' : '')));
-  article.append(factsOf(version), element);
-  if (seen.shown > 1) article.append(button('Keep this one', () => keep(version, at)));
+  article.append(factsOf(version, at), element);
+  if (seen.canChoose && !isCollection(at)) article.append(button('Keep this one', () => keep(version, at)));
   return article;
 }
 
@@ -90,6 +95,7 @@ function summary() {
   const { versions, deletes, shown: visible } = seen;
   if (versions.length === 0) return deletes.length > 0 ? 'This key has no value: it was deleted or has expired.' : 'This key was never written.';
   if (visible > 1) return `${versions.length} versions were written without knowing of each other. What differs is marked.`;
+  if (visible === 0) return 'Readers get no value: this bucket shows what was written last, and that was a delete.';
   if (versions.length > 1) return 'Readers get version 1: this bucket shows what was written last. The next write removes the others.';
   return deletes.length > 0 ? 'Somebody deleted an earlier version at the same time as this one was written.' : '';
 }
@@ -99,14 +105,16 @@ function draw() {
   if (seen.versions.length > 0) bar.append(chooser());
   bar.append(button('Read again', () => load('')));
   bar.lastChild.className = 'second';
-  if (seen.shown > 1 && proposal(seen.versions) !== null) bar.append(button('Merge', () => merge(proposal(seen.versions))));
+  const canMerge = seen.canChoose && seen.versions.length > 1 && !isCollection(0) && proposal(seen.versions) !== null;
+  if (canMerge) bar.append(button('Merge', () => merge(proposal(seen.versions))));
   const versions = styled('div', 'versions');
   versions.id = 'versions';
   const rest = styled('p', 'quiet');
   rest.id = 'rest';
   const editing = made('div');
   editing.id = 'editing';
-  const reasons = made('section');
+  // The reasons come a moment later. Until then the former ones keep the page from jumping.
+  const reasons = byId('why') || made('section');
   reasons.id = 'why';
   byId('entry-body').replaceChildren(made('p', summary()), bar, versions, rest, editing, reasons);
   drawVersions();
@@ -116,6 +124,7 @@ function merge(proposed) {
   const close = () => {
     merging = null;
     byId('editing').replaceChildren();
+    follow.start(place, seen, changed);
   };
   merging = proposed;
   byId('editing').replaceChildren(editor(proposed, {
@@ -127,7 +136,8 @@ function merge(proposed) {
 
 function keep(version, at) {
   const others = seen.versions.length === 2 ? 'other version' : `${seen.versions.length - 1} other versions`;
-  if (!window.confirm(`Keep version ${at + 1}, and remove the ${others}?`)) return;
+  const question = seen.versions.length === 1 ? 'Bring this value back?' : `Keep version ${at + 1}, and remove the ${others}?`;
+  if (!window.confirm(question)) return;
   replace({ ...version, bytes: store.bytesOf(version) }, `Kept: version ${at + 1} is the only one now.`);
 }
 
@@ -164,6 +174,27 @@ async function refused(error) {
   }
 }
 
+/** Shows a change that somebody else has made. While a person merges, the versions stay, so that a save replaces only what they saw. */
+async function changed(context) {
+  if (isWriting) return;
+  if (merging === null) {
+    await load('', context, true);
+  } else {
+    follow.stop();
+    say('The key has changed meanwhile. Read again to see how; your text stays.');
+  }
+}
+
+/** Draws the key anew, and gives the focus back to the control that had it. */
+function redraw() {
+  const { id, textContent } = document.activeElement;
+  const hadFocus = byId('entry-body').contains(document.activeElement);
+  draw();
+  if (!hadFocus) return;
+  const same = [...byId('entry-body').querySelectorAll('button, select')].filter((one) => (id ? one.id === id : one.textContent === textContent));
+  (same.length === 1 ? same[0] : byId('entry-title')).focus({ preventScroll: true });
+}
+
 async function showWhy(of, asked) {
   try {
     const { homes } = await store.homes(asked);
@@ -175,20 +206,21 @@ async function showWhy(of, asked) {
 
 /**
  * Reads the open key and shows it, with a note about what has happened. With `min`, the answer has seen that context. A person who
- * is merging keeps their text. Returns whether the key could be read.
+ * is merging keeps their text. `isUnasked` says that the person did not ask for it. Returns whether the key could be read.
  */
-async function load(note, min) {
-  const asked = place;
+async function load(note, min, isUnasked = false) {
+  const [asked, before] = [place, seen];
   try {
     const [read, names] = await Promise.all([store.read(asked, min), store.nodes()]);
-    if (place !== asked) return false;
+    if (place !== asked || (isUnasked && (merging !== null || isWriting || seen !== before))) return false;
     seen = { ...read, versions: read.versions.map((version) => ({ ...version, size: store.bytesOf(version).length })) };
     nodes = names;
     const draft = merging && { ...merging, text: byId('merged').value };
-    draw();
+    redraw();
     if (draft) merge({ ...(proposal(seen.versions) || draft), text: draft.text });
     say(note);
     showWhy(seen, asked);
+    follow.start(asked, seen, changed);
     return true;
   } catch (error) {
     if (place !== asked) return false;
@@ -204,6 +236,7 @@ export function open(next) {
   host().hidden = next.key === '';
   byId('back').href = link({ ...next, key: '' });
   if (isSame) return;
+  follow.stop();
   place = next.key === '' ? null : next;
   seen = null;
   merging = null;

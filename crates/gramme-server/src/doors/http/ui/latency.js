@@ -1,11 +1,13 @@
 // Shows the latency of the last five minutes. The nodes' histograms only grow, so the page shows the difference of two
 // looks. If a node restarts, its histogram starts at zero, and the page takes it as it is. The figures compare with what
-// a node had counted five minutes ago, which it tells. The lines are made of the page's own looks.
+// a node had counted five minutes ago, which it tells. The lines are made of the page's own looks. For the time before those,
+// the nodes tell theirs, which are ten seconds apart.
 
 import { at, count, micros } from './model.js';
 
 const NS = 'http://www.w3.org/2000/svg';
 const WINDOW_MS = 300000;
+const STEP_MS = 10000;
 export const OPERATIONS = ['get', 'put'];
 export const QUANTILES = [['p50', 0.5], ['p99', 0.99], ['p99.9', 0.999]];
 
@@ -39,12 +41,36 @@ export function quantile(histogram, q) {
   return undefined;
 }
 
-/** The looks of the last five minutes, since the page was opened. */
+/** The looks of the last five minutes. */
 export class History {
   constructor() {
     this.last = new Map();
     this.looks = [];
     this.recent = {};
+  }
+
+  /** Returns whether the page has not looked lately: it was just opened, was hidden, or showed data. */
+  hasGap(now) {
+    return this.looks.length === 0 || now - this.looks[this.looks.length - 1].now > STEP_MS;
+  }
+
+  /** Begins anew with the looks of the nodes. Each node looks at other moments, so those of the same ten seconds become one. */
+  recall(nodes, now) {
+    const steps = new Map();
+    for (const { looks } of nodes) {
+      looks.forEach((look, i) => {
+        const step = Math.ceil(look.ms_ago / STEP_MS);
+        steps.set(step, [...(steps.get(step) || []), [looks[Math.max(i - 1, 0)], look]]);
+      });
+    }
+    this.last.clear();
+    this.looks = [...steps].sort(([a], [b]) => b - a).map(([, pairs]) => {
+      const look = { now: now - pairs.reduce((sum, [, after]) => sum + after.ms_ago, 0) / pairs.length };
+      for (const operation of OPERATIONS) {
+        look[operation] = merged(pairs.map(([before, after]) => grown(before[operation], after[operation])));
+      }
+      return look;
+    });
   }
 
   /** Adds an overview. `now` is in milliseconds. */
@@ -84,7 +110,8 @@ export class History {
 
   /** Returns the operations per second over the latest looks. */
   rate(operation) {
-    const recent = this.looks.slice(-6);
+    const newest = this.looks[this.looks.length - 1];
+    const recent = this.looks.slice(Math.max(0, this.looks.findIndex((look) => newest.now - look.now < STEP_MS) - 1));
     if (recent.length < 2) return undefined;
     const seconds = (recent[recent.length - 1].now - recent[0].now) / 1000;
     const done = recent.slice(1).reduce((sum, look) => sum + total([...look[operation]]), 0);
@@ -101,13 +128,14 @@ export function height(us) {
   return HEIGHT - 4 - Math.min(share, 1) * (HEIGHT - 8);
 }
 
-/** Returns the line through points. It breaks where nothing was measured for ten seconds. */
+/** Returns the line through points. It breaks where nothing was measured for 25 seconds. */
 export function path(points) {
   let before = -1;
   return points.map(([x, us]) => {
-    const step = x - before > 10000 / WINDOW_MS ? 'M' : 'L';
+    const step = x - before > (2.5 * STEP_MS) / WINDOW_MS ? 'M' : 'L';
     before = x;
-    return `${step}${(x * WIDTH).toFixed(1)} ${height(us).toFixed(1)}`;
+    // A point that stands alone needs a length to be seen.
+    return `${step}${(x * WIDTH).toFixed(1)} ${height(us).toFixed(1)}${step === 'M' ? 'm-2 0h2' : ''}`;
   }).join('');
 }
 

@@ -21,12 +21,15 @@ let asking = false;
 const isData = () => address.read(window.location.hash) !== null;
 
 async function show() {
-  const overview = await session.ask('v1/cluster/overview');
+  // Behind a balancer a node of an older release may answer, which does not tell the past.
+  const recalled = history.hasGap(performance.now()) && session.ask('v1/cluster/overview/latency').catch(() => ({ nodes: [] }));
+  const [overview, past] = await Promise.all([session.ask('v1/cluster/overview'), recalled]);
   if (overview.asked.layout.hash !== layout) {
     ring.draw(byId('ring'), await session.ask('v1/cluster/ring'), (text) => write(byId('ring-words'), text));
     layout = overview.asked.layout.hash;
   }
   const now = performance.now();
+  if (past) history.recall(past.nodes, now);
   history.add(overview, now);
   showVerdict(overview);
   showIdentity(overview.asked);
@@ -91,8 +94,12 @@ function route() {
   byId('to-data').setAttribute('aria-current', place === null ? 'false' : 'page');
   for (const id of ['skip', 'identity', 'freshness']) byId(id).hidden = place !== null;
   silent(null);
-  if (place === null) look();
-  else data.show(place);
+  if (place === null) {
+    data.leave();
+    look();
+  } else {
+    data.show(place);
+  }
 }
 
 window.addEventListener('hashchange', route);

@@ -35,10 +35,10 @@ export const setToken = (token) => sessionStorage.setItem(TOKEN, token);
 export const forgetToken = () => sessionStorage.removeItem(TOKEN);
 
 // Of a key with several values or none, the answer has another status than 200, and says no less for it.
-const isAnswer = (response) => response.ok || /siblings\+json/.test(response.headers.get('content-type'));
+const isAnswer = (response) => response.ok || response.status === 304 || /siblings\+json/.test(response.headers.get('content-type'));
 
 /** Sends a request, and returns what `read` makes of the response. The path is relative to the page. */
-async function exchange(path, { signal, isLong = false, ...options }, read) {
+async function exchange(path, { signal, isLong = false, waitMs = 0, ...options }, read) {
   const headers = { accept: 'application/json', ...options.headers };
   if (hasToken()) headers.authorization = `Bearer ${sessionStorage.getItem(TOKEN)}`;
   const end = new AbortController();
@@ -46,8 +46,9 @@ async function exchange(path, { signal, isLong = false, ...options }, read) {
   const timer = setTimeout(() => {
     isLate = true;
     end.abort();
-  }, PATIENCE_MS);
-  if (signal) signal.addEventListener('abort', () => end.abort());
+  }, PATIENCE_MS + waitMs);
+  const giveUp = () => end.abort();
+  if (signal) signal.addEventListener('abort', giveUp);
   let response;
   try {
     response = await fetch(path, { ...options, headers, cache: 'no-store', credentials: 'omit', signal: end.signal });
@@ -62,6 +63,7 @@ async function exchange(path, { signal, isLong = false, ...options }, read) {
     throw new NoAnswer(response ? 'its answer cannot be read' : 'nothing answers at its address');
   } finally {
     clearTimeout(timer);
+    if (signal) signal.removeEventListener('abort', giveUp);
   }
 }
 
@@ -71,7 +73,7 @@ export const ask = (path) => exchange(path, {}, (response) => response.json());
 /** Sends a request with headers, and perhaps a body. Returns the headers of the answer, and its JSON if it has any. */
 export const send = (path, options) => exchange(path, options, async (response) => ({
   headers: response.headers,
-  json: response.status === 204 ? null : await response.json(),
+  json: [204, 304].includes(response.status) ? null : await response.json(),
 }));
 
 /** Returns the answer of a type as a text that has one character for each byte. */

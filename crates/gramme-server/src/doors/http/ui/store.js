@@ -5,6 +5,7 @@ import * as attributes from './attributes.js';
 import * as session from './session.js';
 
 const SIBLINGS = 'application/vnd.gramme.siblings+json';
+const WAIT_S = 25;
 // The key goes into the query, where no browser or proxy changes dots and slashes.
 const path = (route, { bucket, key }) => `v1/${route}/${bucket}?key=${key}`;
 
@@ -30,6 +31,9 @@ export async function read(place, min) {
   const all = [...json.siblings].sort(isNewer);
   // A bucket of mode lww shows only the version written last.
   const shown = Number(told.get('gramme-siblings'));
+  const values = all.filter((version) => !version.deleted);
+  // The exact bytes of metadata that is no text come only with the versions that readers get.
+  const canChoose = shown > 1 || (values.length > shown && values.every(attributes.isWhole));
   return {
     context: json.context,
     etag: told.get('etag'),
@@ -37,9 +41,24 @@ export async function read(place, min) {
     node: told.get('gramme-node'),
     steps: stepsOf(told.get('gramme-explain')),
     shown,
-    versions: await withHeaders(place, all.filter((version) => !version.deleted), shown > 1),
+    // Only the version that readers get can be a collection.
+    type: told.get('gramme-type'),
+    canChoose,
+    versions: await withHeaders(place, values, shown > 1),
     deletes: all.filter((version) => version.deleted),
   };
+}
+
+/** Returns the context of a key once it has another state than `seen`, or else null. If `isPatient`, the node waits for one. */
+export async function change(place, seen, isPatient, signal) {
+  const headers = {
+    accept: SIBLINGS,
+    ...(isPatient && { prefer: `wait=${WAIT_S}` }),
+    ...(seen.shown > 0 && { 'if-none-match': seen.etag }),
+  };
+  const { headers: told, json } = await session.send(path('kv', place), { headers, signal, waitMs: WAIT_S * 1000 });
+  const isSame = json === null || (seen.shown === 0 && told.get('gramme-siblings') === '0');
+  return isSame ? null : { context: json.context };
 }
 
 /** Returns what each home of a key holds. */
