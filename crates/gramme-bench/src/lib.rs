@@ -29,6 +29,7 @@ mod tally;
 pub use check::Checked;
 pub use cpu::used as processor_time;
 pub use keys::Spread;
+pub use link::Tls;
 pub use mix::{Mix, Workload};
 pub use pace::Pace;
 pub use run::{CHECKED_SIZE_MIN, Load, Stage};

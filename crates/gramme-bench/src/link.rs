@@ -1,12 +1,36 @@
 //! A connection that never blocks: the loop writes and reads what is possible at the moment.
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
 use socket2::{Domain, Socket, Type};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// How the clients use TLS.
+#[derive(Clone, Debug)]
+pub struct Tls {
+    pub config: Arc<ClientConfig>,
+    /// The name for which the certificate of a node must be. That of any other node must be for its address.
+    pub names: BTreeMap<SocketAddr, ServerName<'static>>,
+}
+
+impl Tls {
+    fn begin(&self, to: SocketAddr) -> io::Result<ClientConnection> {
+        let name = self.names.get(&to).cloned().unwrap_or_else(|| to.ip().into());
+        let mut connection = ClientConnection::new(self.config.clone(), name).map_err(io::Error::other)?;
+        connection.set_buffer_limit(None);
+        Ok(connection)
+    }
+}
 
 /// A connection to a node.
 pub(crate) struct Link {
-    pub(crate) socket: TcpStream,
+    socket: TcpStream,
+    tls: Option<Box<ClientConnection>>,
     is_connected: bool,
     /// What is to be sent, of which `sent` bytes have gone.
     pub(crate) output: Vec<u8>,
@@ -20,7 +44,7 @@ pub(crate) struct Link {
 const READ_BYTES: usize = 64 << 10;
 
 impl Link {
-    pub(crate) fn open(to: SocketAddr) -> io::Result<Link> {
+    pub(crate) fn open(to: SocketAddr, tls: Option<&Tls>) -> io::Result<Link> {
         let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         socket.set_tcp_nodelay(true)?;
@@ -32,6 +56,7 @@ impl Link {
         }
         Ok(Link {
             socket: socket.into(),
+            tls: tls.map(|tls| tls.begin(to).map(Box::new)).transpose()?,
             is_connected: false,
             output: Vec::new(),
             sent: 0,
@@ -41,8 +66,41 @@ impl Link {
     }
 
     /// Whether something is left to be sent.
-    pub(crate) fn is_sending(&self) -> bool {
-        self.sent < self.output.len()
+    fn is_sending(&self) -> bool {
+        !self.is_connected
+            || self.sent < self.output.len()
+            || self.tls.as_ref().is_some_and(|tls| tls.wants_write())
+    }
+
+    /// Returns the socket with the events that this connection waits for.
+    pub(crate) fn awaited(&self) -> PollFd<'_> {
+        PollFd::new(
+            &self.socket,
+            if self.is_sending() { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN },
+        )
+    }
+
+    /// Opens a connection, and waits until it can carry requests.
+    pub(crate) fn ready(to: SocketAddr, tls: Option<&Tls>, until: Instant) -> io::Result<Link> {
+        let mut link = Link::open(to, tls)?;
+        while link.is_sending() || link.tls.as_ref().is_some_and(|tls| tls.is_handshaking()) {
+            link.wait(until)?;
+        }
+        Ok(link)
+    }
+
+    /// Waits for this connection alone, and then sends and takes what is possible.
+    pub(crate) fn wait(&mut self, until: Instant) -> io::Result<()> {
+        let left = until.checked_duration_since(Instant::now()).ok_or(ErrorKind::TimedOut)?;
+        // If the wait is interrupted, the caller comes back.
+        let _ = poll(&mut [self.awaited()], Timespec::try_from(left).ok().as_ref());
+        self.push_and_pull()
+    }
+
+    /// Sends what the socket takes now, and once all has gone, takes what has arrived.
+    pub(crate) fn push_and_pull(&mut self) -> io::Result<()> {
+        self.push()?;
+        if self.is_sending() { Ok(()) } else { self.pull() }
     }
 
     /// Sends what the socket takes now.
@@ -57,9 +115,17 @@ impl Link {
                 Err(_) => return Ok(()),
             }
         }
+        if let Some(tls) = &mut self.tls {
+            tls.writer().write_all(&self.output)?;
+            self.output.clear();
+        }
         while self.is_sending() {
-            match self.socket.write(&self.output[self.sent..]) {
-                Ok(sent) => self.sent += sent,
+            let written = match &mut self.tls {
+                Some(tls) => tls.write_tls(&mut self.socket).map(drop),
+                None => self.socket.write(&self.output[self.sent..]).map(|sent| self.sent += sent),
+            };
+            match written {
+                Ok(()) => {}
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),
@@ -71,12 +137,13 @@ impl Link {
     }
 
     /// Takes what has arrived. Fails if the other side has closed the connection.
-    pub(crate) fn pull(&mut self) -> io::Result<()> {
+    fn pull(&mut self) -> io::Result<()> {
         loop {
             let had = self.input.len();
             self.input.resize(had + READ_BYTES, 0);
             let got = self.socket.read(&mut self.input[had..]);
             self.input.truncate(had + *got.as_ref().unwrap_or(&0));
+            self.decrypt(had)?;
             match got {
                 Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed")),
                 Ok(got) if got < READ_BYTES => return Ok(()),
@@ -86,5 +153,20 @@ impl Link {
                 Err(e) => return Err(e),
             }
         }
+    }
+
+    /// With TLS, replaces the input from this place on by what it says.
+    fn decrypt(&mut self, from: usize) -> io::Result<()> {
+        let Some(tls) = &mut self.tls else { return Ok(()) };
+        let records: Vec<u8> = self.input.drain(from..).collect();
+        let mut rest = &records[..];
+        while !rest.is_empty() && tls.read_tls(&mut rest)? > 0 {
+            let state =
+                tls.process_new_packets().map_err(|e| io::Error::other(format!("TLS failed: {e}")))?;
+            let had = self.input.len();
+            self.input.resize(had + state.plaintext_bytes_to_read(), 0);
+            tls.reader().read_exact(&mut self.input[had..])?;
+        }
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@ mod fleet;
 
 use crate::check::Check;
 use crate::cpu::{family, used};
+use crate::link::Tls;
 use crate::mix::{Draw, Kind, Operation, Workload};
 use crate::pace::Pace;
 use crate::speech::{Door, Speech};
@@ -18,6 +19,7 @@ pub struct Load {
     /// The addresses of the nodes. The clients begin at one after the other.
     pub nodes: Vec<SocketAddr>,
     pub door: Door,
+    pub tls: Option<Tls>,
     /// The token or password, if the store wants one.
     pub token: Option<String>,
     /// How many replicas Redis must confirm each write from, if it is Redis.
@@ -64,7 +66,15 @@ impl Load {
         let speech = Speech { door: self.door, token: self.token.clone(), wait: self.wait };
         let mut check = self.checks.then(Check::default);
         let fleet = |clients, pipeline| {
-            Fleet::new(&self.nodes, speech.clone(), clients, self.patience, pipeline, self.workload.size)
+            Fleet::new(
+                &self.nodes,
+                self.tls.clone(),
+                speech.clone(),
+                clients,
+                self.patience,
+                pipeline,
+                self.workload.size,
+            )
         };
         if self.fills {
             let mut fill = Each::new(Kind::Write, (0..self.workload.keys).collect(), &mut check, &mut told);

@@ -5,7 +5,10 @@ use crate::nodes::Nodes;
 use crate::output::{counted, grouped, lines, print_json, print_line, table};
 use crate::progress::Steps;
 use clap::{Args, ValueEnum};
-use gramme_bench::{CHECKED_SIZE_MIN, Door, Latency, Load, Mix, Pace, Report, Spread, Stage, Workload, plot};
+use gramme_bench::{
+    CHECKED_SIZE_MIN, Door, Latency, Load, Mix, Pace, Report, Spread, Stage, Tls, Workload, plot,
+};
+use gramme_wire::hello::OWN_AUTHORITY;
 use serde_json::Value as Json;
 use std::fs;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -19,7 +22,7 @@ use std::time::Duration;
 pub(crate) struct Bench {
     #[command(flatten)]
     nodes: Nodes,
-    /// Measure these servers instead, which speak Redis' protocol
+    /// Measure these servers instead, which speak Redis' protocol; with rediss:// before them over TLS
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "http")]
     redis: Vec<String>,
     /// Speak HTTP instead of Redis' protocol
@@ -160,8 +163,11 @@ impl Bench {
         if self.pipeline > 1 && self.ycsb == Some('F') {
             return Err(Failure::usage("workload F reads before each write: leave --pipeline out"));
         }
+        let addresses = self.addresses()?;
+        let nodes = addresses.iter().map(|address| resolved(address)).collect::<Result<Vec<_>, _>>()?;
         Ok(Load {
-            nodes: self.addresses()?,
+            tls: self.tls(&addresses, &nodes)?,
+            nodes,
             door: if self.http { Door::Http } else { Door::Resp },
             token: self.nodes.token()?,
             wait: self.wait,
@@ -179,29 +185,45 @@ impl Bench {
     }
 
     /// Returns the addresses of the named servers, or of all members of the cluster.
-    fn addresses(&self) -> Result<Vec<SocketAddr>, Failure> {
+    fn addresses(&self) -> Result<Vec<String>, Failure> {
         if !self.redis.is_empty() {
-            return self.redis.iter().map(|server| resolved(server)).collect();
-        }
-        if self.nodes.names_tls() {
-            return Err(Failure::usage(
-                "gramme bench does not speak TLS: measure a cluster of `gramme dev`, or name a tunnel that adds TLS, such as stunnel, with --redis",
-            ));
+            return Ok(self.redis.clone());
         }
         let mut addresses = Vec::new();
         let door = if self.http { "http" } else { "resp" };
         self.nodes.with_client(async |client| {
             let status = client.status().await?;
             let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
-            for address in members.iter().filter_map(|member| member[door].as_str()) {
-                addresses.push(resolved(address)?);
-            }
+            addresses.extend(members.iter().filter_map(|member| member[door].as_str().map(str::to_owned)));
             Ok(())
         })?;
         if addresses.is_empty() {
             return Err(Failure::failed(format!("no member of the cluster says where its {door} door is")));
         }
         Ok(addresses)
+    }
+
+    /// Returns how the clients use TLS with the nodes at these addresses, if they do.
+    fn tls(&self, addresses: &[String], nodes: &[SocketAddr]) -> Result<Option<Tls>, Failure> {
+        let is_cluster = self.redis.is_empty();
+        let is_wanted = match is_cluster {
+            true => self.nodes.names_tls(),
+            false => addresses.iter().any(|address| address.trim().starts_with("rediss://")),
+        };
+        if !is_wanted {
+            return Ok(None);
+        }
+        let authority = self.nodes.ca();
+        let mut config = crate::tls::trusting(authority.as_deref())?;
+        if is_cluster && authority.is_some() {
+            config.alpn_protocols = vec![OWN_AUTHORITY.to_vec()];
+        }
+        let name = |address: &String| {
+            let host = place_of(address).rsplit_once(':')?.0;
+            host.trim_matches(['[', ']']).to_owned().try_into().ok()
+        };
+        let names = nodes.iter().zip(addresses).filter_map(|(node, address)| Some((*node, name(address)?)));
+        Ok(Some(Tls { config: config.into(), names: names.collect() }))
     }
 }
 
@@ -215,11 +237,19 @@ impl From<Popularity> for Spread {
     }
 }
 
+/// Returns `host:port` of an address that may be written as a URL.
+fn place_of(address: &str) -> &str {
+    let address = address.trim().trim_end_matches('/');
+    ["redis://", "rediss://", "http://"]
+        .iter()
+        .find_map(|scheme| address.strip_prefix(scheme))
+        .unwrap_or(address)
+}
+
 fn resolved(address: &str) -> Result<SocketAddr, Failure> {
-    let plain =
-        address.trim().trim_start_matches("redis://").trim_start_matches("http://").trim_end_matches('/');
-    let found =
-        plain.to_socket_addrs().map_err(|e| Failure::usage(format!("{address} is no HOST:PORT: {e}")))?;
+    let found = place_of(address)
+        .to_socket_addrs()
+        .map_err(|e| Failure::usage(format!("{address} is no HOST:PORT: {e}")))?;
     found.into_iter().next().ok_or_else(|| Failure::usage(format!("{address} has no address")))
 }
 

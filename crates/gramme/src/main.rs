@@ -35,6 +35,7 @@ mod ring;
 mod rows;
 mod server;
 mod status;
+mod tls;
 mod top;
 mod transfers;
 mod user;

@@ -85,7 +85,7 @@ impl Nodes {
         named.split(',').filter(|node| !node.is_empty()).map(str::to_string).collect()
     }
 
-    fn ca(&self) -> Option<PathBuf> {
+    pub(crate) fn ca(&self) -> Option<PathBuf> {
         self.ca.clone().or_else(|| variable("GRAMME_CA").map(PathBuf::from))
     }
 

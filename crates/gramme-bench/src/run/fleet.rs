@@ -1,12 +1,11 @@
 //! The clients, on one thread: a loop that sends what is due, waits for the sockets, and takes the answers.
 
-use crate::link::Link;
+use crate::link::{Link, Tls};
 use crate::mix::{Kind, Operation};
 use crate::speech::{Answer, Door, Reply, Slots, Speech, command};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{Timespec, poll};
 use std::collections::VecDeque;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// What the clients have to do.
@@ -39,6 +38,7 @@ pub(super) struct Done<'a> {
 
 pub(super) struct Fleet {
     nodes: Vec<SocketAddr>,
+    tls: Option<Tls>,
     /// Which node has which keys, if the store is a Redis Cluster.
     slots: Option<Slots>,
     speech: Speech,
@@ -75,13 +75,14 @@ impl Fleet {
     /// Finds out whether the store answers and is a Redis Cluster.
     pub(super) fn new(
         nodes: &[SocketAddr],
+        tls: Option<Tls>,
         speech: Speech,
         clients: usize,
         patience: Duration,
         pipeline: usize,
         size: usize,
     ) -> Result<Fleet, String> {
-        let slots = greet(nodes, &speech)?;
+        let slots = greet(nodes, tls.as_ref(), &speech)?;
         let nodes = slots.as_ref().map_or(nodes, |slots| &slots.nodes).to_vec();
         let client = |at: usize| Client {
             node: at % nodes.len(),
@@ -91,7 +92,25 @@ impl Fleet {
         let clients = (0..clients).map(client).collect();
         // The keys of a pipeline would lie on different nodes of a Redis Cluster.
         let pipeline = if slots.is_some() { 1 } else { pipeline };
-        Ok(Fleet { nodes, slots, speech, patience, pipeline, clients, value: Value::new(size) })
+        let mut fleet =
+            Fleet { nodes, tls, slots, speech, patience, pipeline, clients, value: Value::new(size) };
+        fleet.shake_hands();
+        Ok(fleet)
+    }
+
+    /// With TLS, connects each client to its first node, so that no handshake counts as the latency of an operation.
+    fn shake_hands(&mut self) {
+        let Some(tls) = &self.tls else { return };
+        for (at, node) in self.nodes.iter().enumerate() {
+            for client in self.clients.iter_mut().filter(|client| client.node == at) {
+                // The run meets the same failure, and reports it.
+                let Ok(mut link) = Link::ready(*node, Some(tls), Instant::now() + self.patience) else {
+                    break;
+                };
+                link.awaits_hello = self.speech.hello(&mut link.output);
+                client.links[at] = Some(link);
+            }
+        }
     }
 
     /// Lets the clients work until there is nothing left to do.
@@ -148,9 +167,8 @@ impl Fleet {
             };
             let gives_up = doing.sent + self.patience;
             until = Some(until.map_or(gives_up, |until| until.min(gives_up)));
-            let wants = if link.is_sending() { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN };
             busy.push(at);
-            sockets.push(PollFd::new(&link.socket, wants));
+            sockets.push(link.awaited());
         }
         let now = Instant::now();
         let left = until.map(|until| until.saturating_duration_since(now));
@@ -177,7 +195,8 @@ impl Fleet {
         let link = match &mut links[*node] {
             Some(link) => link,
             none => {
-                let link = none.insert(Link::open(self.nodes[*node]).map_err(|e| e.to_string())?);
+                let link =
+                    none.insert(Link::open(self.nodes[*node], self.tls.as_ref()).map_err(|e| e.to_string())?);
                 link.awaits_hello = self.speech.hello(&mut link.output);
                 link
             }
@@ -197,10 +216,7 @@ impl Fleet {
     fn listen(&mut self, client: usize, work: &mut impl Work) -> Result<bool, String> {
         let Client { node, links, .. } = &mut self.clients[client];
         let Some(link) = &mut links[*node] else { return Ok(false) };
-        link.push().map_err(|e| e.to_string())?;
-        if !link.is_sending() {
-            link.pull().map_err(|e| e.to_string())?;
-        }
+        link.push_and_pull().map_err(|e| e.to_string())?;
         if link.awaits_hello {
             match Reply::read(&link.input, 0)? {
                 None => {}
@@ -271,12 +287,11 @@ impl Fleet {
 }
 
 /// Connects to the first node that answers, and asks it whether it is a Redis Cluster.
-fn greet(nodes: &[SocketAddr], speech: &Speech) -> Result<Option<Slots>, String> {
+fn greet(nodes: &[SocketAddr], tls: Option<&Tls>, speech: &Speech) -> Result<Option<Slots>, String> {
     let mut failure = "no node was named".to_string();
     for node in nodes {
-        let said = TcpStream::connect_timeout(node, GREETING).map_err(|e| e.to_string());
-        match said
-            .and_then(|socket| if speech.door == Door::Resp { ask_slots(socket, speech) } else { Ok(None) })
+        let said = Link::ready(*node, tls, Instant::now() + GREETING).map_err(|e| e.to_string());
+        match said.and_then(|link| if speech.door == Door::Resp { ask_slots(link, speech) } else { Ok(None) })
         {
             Ok(slots) => return Ok(slots),
             Err(why) => failure = format!("{node} does not answer: {why}"),
@@ -287,40 +302,35 @@ fn greet(nodes: &[SocketAddr], speech: &Speech) -> Result<Option<Slots>, String>
 
 /// Returns which node has which keys, if the server is a Redis Cluster. Gramme deals out slots too, for the clients of
 /// clusters, but each of its nodes answers for every key.
-fn ask_slots(mut socket: TcpStream, speech: &Speech) -> Result<Option<Slots>, String> {
-    socket.set_read_timeout(Some(GREETING)).map_err(|e| e.to_string())?;
+fn ask_slots(mut link: Link, speech: &Speech) -> Result<Option<Slots>, String> {
     let mut hello = Vec::new();
     if speech.hello(&mut hello)
-        && let (_, Reply::Refusal(why)) = ask(&mut socket, &hello)?
+        && let (_, Reply::Refusal(why)) = ask(&mut link, &hello)?
     {
         return Err(why);
     }
     let mut asked = Vec::new();
     command(&mut asked, &[b"INFO", b"server"]);
-    let (input, mode) = ask(&mut socket, &asked)?;
+    let (input, mode) = ask(&mut link, &asked)?;
     let is_cluster = matches!(mode, Reply::Text(at) if input[at.clone()].windows(18).any(|it| it == b"redis_mode:cluster"));
     if !is_cluster {
         return Ok(None);
     }
     asked.clear();
     command(&mut asked, &[b"CLUSTER", b"SLOTS"]);
-    let (input, slots) = ask(&mut socket, &asked)?;
+    let (input, slots) = ask(&mut link, &asked)?;
     Ok(Slots::read(&input, &slots))
 }
 
 /// Sends a command, and returns what came back, with the reply in it.
-fn ask(socket: &mut TcpStream, asked: &[u8]) -> Result<(Vec<u8>, Reply), String> {
-    let broken = |e: std::io::Error| e.to_string();
-    socket.write_all(asked).map_err(broken)?;
-    let (mut input, mut part) = (Vec::new(), [0; 4096]);
+fn ask(link: &mut Link, asked: &[u8]) -> Result<(Vec<u8>, Reply), String> {
+    let until = Instant::now() + GREETING;
+    link.output.extend_from_slice(asked);
     loop {
-        if let Some((reply, _)) = Reply::read(&input, 0)? {
-            return Ok((input, reply));
+        if let Some((reply, _)) = Reply::read(&link.input, 0)? {
+            return Ok((std::mem::take(&mut link.input), reply));
         }
-        match socket.read(&mut part).map_err(broken)? {
-            0 => return Err("it closed the connection".into()),
-            got => input.extend_from_slice(&part[..got]),
-        }
+        link.wait(until).map_err(|e| e.to_string())?;
     }
 }
 

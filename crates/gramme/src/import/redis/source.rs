@@ -5,7 +5,6 @@ use bytes::Bytes;
 use gramme_core::limits::RESP_COMMAND_BYTES_MAX;
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -125,7 +124,8 @@ impl Source {
             true => {
                 let host =
                     ServerName::try_from(address.host.clone()).map_err(|e| no_answer(e.to_string()))?;
-                let connected = timeout(DIAL, tls()?.connect(host, socket)).await;
+                let tls = TlsConnector::from(Arc::new(crate::tls::trusting(None)?));
+                let connected = timeout(DIAL, tls.connect(host, socket)).await;
                 let connected =
                     connected.map_err(|_| no_answer("it does not speak TLS: write redis://".into()))?;
                 Box::new(
@@ -231,18 +231,6 @@ impl Source {
         text.truncate(bytes);
         Ok(Answer::Text(text.into()))
     }
-}
-
-fn tls() -> Result<TlsConnector, Failure> {
-    let mut roots = RootCertStore::empty();
-    let found = rustls_native_certs::load_native_certs();
-    if roots.add_parsable_certificates(found.certs).0 == 0 {
-        return Err(Failure::failed("this system knows no authorities: name a PEM file with SSL_CERT_FILE"));
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|e| Failure::failed(format!("TLS cannot be used: {e}")))?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }
 
 const PORT: u16 = 6379;
