@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Copies the keys of a redis-server into a cluster with `gramme import redis://`, while clients write to that server, and compares
-both when the clients have stopped.
+both when the clients have stopped. Then it does the same with a dump, into another cluster.
 
     scripts/move-in.py [--keys 100000] [--seed N]
 
@@ -125,6 +125,12 @@ def differs(one, other):
     return one[2] is not None and abs(one[2] - other[2]) > 1
 
 
+def compare(there, here):
+    wrong = [f"{key}: {there.get(key)} there, {here.get(key)} here" for key in there.keys() | here.keys() if differs(there.get(key), here.get(key))]
+    print(f"{len(there)} keys compared, {len(wrong)} differ", flush=True)
+    return wrong
+
+
 def main():
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--keys", type=int, default=100_000)
@@ -153,9 +159,11 @@ def main():
                     some = [it for number in range(at, min(at + 500, options.keys)) if number % 3 == third for it in write(dice, number)]
                     client.ask([b"SELECT", DATABASES[third]], *some)
 
-            def copy():
+            address = f"redis://127.0.0.1:{port}"
+
+            def copy(cluster=cluster, what=(address,)):
                 environment = {**os.environ, "GRAMME_NODE": ",".join(cluster.nodes)}
-                command = [cluster.gramme, "import", f"redis://127.0.0.1:{port}", "--json"]
+                command = [cluster.gramme, "import", *what, "--json"]
                 done = subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=False)
                 count = json.loads(done.stdout)
                 print({name: count[name] for name in ("keys", "brought", "same", "kept", "deleted", "failed", "seconds")}, flush=True)
@@ -180,8 +188,14 @@ def main():
             if here.pop((0, own), (0, 0))[1] != b"written here" or not here.pop((0, b"new here"), None):
                 wrong.append("a key that was written here is lost")
             there.pop((0, own))
-            wrong += [f"{key}: {there.get(key)} there, {here.get(key)} here" for key in there.keys() | here.keys() if differs(there.get(key), here.get(key))]
-            print(f"{len(there)} keys compared, {len(wrong)} differ")
+            wrong += compare(there, here)
+            client.ask([b"SAVE"])
+            with Local() as other:
+                copy(other, [f"{place}/dump.rdb", "--from", address])
+                wrong += compare(held(port), held(other.redis[1]))
+                client.ask([b"SELECT", 0], [b"DEL", own])
+                last = copy(other)
+                wrong += [] if (last["deleted"], last["kept"]) == (1, 0) else ["the server does not go on where its dump has ended"]
             if wrong:
                 sys.exit("\n".join(line[:500] for line in wrong[:10]))
         finally:

@@ -43,7 +43,7 @@ enum Command {
     /// List the keys of a bucket
     #[command(visible_alias = "list")]
     Ls(ls::Ls),
-    /// Store the rows of a TSV, CSV or JSON lines file
+    /// Store the rows of a TSV, CSV or JSON lines file, or the keys of a Redis
     Import(import::Import),
     /// Write the rows of a bucket to a file
     Export(export::Export),

@@ -31,8 +31,8 @@ use tokio::task::JoinSet;
 
 #[derive(Args)]
 #[command(
-    override_usage = "gramme import [OPTIONS] --bucket <BUCKET> --key <COLUMN> <FILE>\n       gramme import [OPTIONS] redis://<HOST>:<PORT>",
-    after_help = "Examples:\n  gramme import packages.tsv --bucket packages --key name\n  gramme import - --format jsonl --bucket events --key id < events.jsonl\n  gramme import users.csv --bucket users --columns id,name,mail --key id      without a header\n  gramme import everything.jsonl --bucket carts      what `export --format entries` wrote\n  gramme import redis://10.0.0.9:6379        all keys of a running Redis\n\nEach row is stored as a JSON object, its columns in order, and replaces what is there, so that\nimporting twice leaves one version. The exit code is 1 if any row failed; import the file again\nto store what is missing."
+    override_usage = "gramme import [OPTIONS] --bucket <BUCKET> --key <COLUMN> <FILE>\n       gramme import [OPTIONS] redis://<HOST>:<PORT>\n       gramme import [OPTIONS] <DUMP>.rdb",
+    after_help = "Examples:\n  gramme import packages.tsv --bucket packages --key name\n  gramme import - --format jsonl --bucket events --key id < events.jsonl\n  gramme import users.csv --bucket users --columns id,name,mail --key id      without a header\n  gramme import everything.jsonl --bucket carts      what `export --format entries` wrote\n  gramme import redis://10.0.0.9:6379        all keys of a running Redis\n  gramme import dump.rdb                     all keys of a dump of Redis\n\nEach row is stored as a JSON object, its columns in order, and replaces what is there, so that\nimporting twice leaves one version. The exit code is 1 if any row failed; import the file again\nto store what is missing."
 )]
 pub(crate) struct Import {
     /// The file, or - for stdin, or the address of a server whose keys to copy
@@ -58,6 +58,12 @@ pub(crate) struct Import {
     /// How the file encodes text, such as windows-1252 [default: UTF-8, or UTF-16 if it shows]
     #[arg(long, value_name = "NAME", value_parser = rows::encoding)]
     encoding: Option<&'static Encoding>,
+    /// The server that made the dump, such as redis://10.0.0.9:6379, so that later imports of it update the keys
+    #[arg(long, value_name = "ADDRESS")]
+    from: Option<String>,
+    /// Parse the dump for another process of this command
+    #[arg(long, hide = true)]
+    parse_dump: bool,
     /// How many rows to store at a time
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
@@ -70,6 +76,18 @@ pub(crate) struct Import {
 
 impl Import {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        if self.parse_dump {
+            return redis::parser::parse(&self.file);
+        }
+        if self.format.or_else(|| Format::promised(&self.file)).is_none() && redis::dump::is_meant(&self.file)
+        {
+            return self.copy_dump();
+        }
+        if self.from.is_some() {
+            return Err(Failure::usage(
+                "--from names the server that made a dump, and this is no dump: leave it out",
+            ));
+        }
         if let Some(address) = self.file.to_str().filter(|text| Address::is_meant(text)) {
             return self.copy_server(address);
         }
@@ -101,12 +119,25 @@ impl Import {
         })
     }
 
-    fn copy_server(&self, address: &str) -> Result<(), Failure> {
+    fn refuse_flags_of_rows(&self) -> Result<(), Failure> {
         if !self.bucket.is_empty() || self.key.is_some() || self.format.is_some() {
             return Err(Failure::usage(
                 "a server's keys come with their names, into the buckets of its databases: leave out --bucket, --key and --format",
             ));
         }
+        Ok(())
+    }
+
+    fn copy_dump(&self) -> Result<(), Failure> {
+        self.refuse_flags_of_rows()?;
+        let from = self.from.as_deref().map(Address::read).transpose()?;
+        self.nodes.with_spread_client(async |client| {
+            redis::dump::import(&client, &self.file, from.as_ref(), self.json).await
+        })
+    }
+
+    fn copy_server(&self, address: &str) -> Result<(), Failure> {
+        self.refuse_flags_of_rows()?;
         let address = Address::read(address)?;
         let is_json = self.json;
         self.nodes

@@ -6,6 +6,8 @@
 
 mod copy;
 mod count;
+pub(super) mod dump;
+pub(super) mod parser;
 mod source;
 
 use super::Seen;
@@ -33,27 +35,12 @@ use tokio::task::JoinSet;
 pub(super) async fn import(client: &Client, address: &Address, is_json: bool) -> Result<(), Failure> {
     let mut source = Source::connect(address).await?;
     let name = address.shown();
-    let mut run = Run {
-        client,
-        restoring: Restoring::of(store_of(&name))?,
-        progress: Progress::begin(None, is_json),
-        number: 0,
-        deletes: false,
-        rows: Rows::default(),
-        under_way: JoinSet::new(),
-        count: Count::default(),
-    };
+    let mut run = Run::begin(client, &name, is_json)?;
     let databases = run.databases(&mut source, address.database).await?;
     for number in databases {
         run.copy(&mut source, number).await?;
     }
-    let Run { progress, mut count, .. } = run;
-    if count.has_streams {
-        count
-            .remarks
-            .push("streams come without their consumer groups, which Gramme does not have".to_owned());
-    }
-    count.tell(&name, progress.end().as_secs_f64(), is_json)
+    run.end(&format!("at {name}"), is_json)
 }
 
 /// Returns the name of a server, which begins the names of all writes of its imports.
@@ -104,7 +91,46 @@ impl<'k> Asked<'k> {
     }
 }
 
-impl Run<'_> {
+impl<'c> Run<'c> {
+    fn begin(client: &'c Client, server: &str, is_json: bool) -> Result<Run<'c>, Failure> {
+        Ok(Run {
+            client,
+            restoring: Restoring::of(store_of(server))?,
+            progress: Progress::begin(None, is_json),
+            number: 0,
+            deletes: false,
+            rows: Rows::default(),
+            under_way: JoinSet::new(),
+            count: Count::default(),
+        })
+    }
+
+    /// Prints what came of the keys at this place.
+    fn end(mut self, place: &str, is_json: bool) -> Result<(), Failure> {
+        if self.count.has_streams {
+            let remark = "streams come without their consumer groups, which Gramme does not have, and empty ones do not come";
+            self.count.remarks.push(remark.to_owned());
+        }
+        self.count.tell(place, self.progress.end().as_secs_f64(), is_json)
+    }
+
+    fn count_key(&mut self) {
+        self.count.keys += 1;
+        self.progress.at(self.count.keys, 0);
+    }
+
+    /// Returns the name that a key has here, or notes why it cannot come.
+    fn name_of(&mut self, bucket: &str, key: &[u8], kind: &[u8]) -> Option<Key> {
+        self.count.has_streams |= kind == b"stream";
+        let why = match Key::new(bucket, key) {
+            _ if reads(kind, key).is_none() => format!("Gramme has no type {}", readable(kind)),
+            Ok(name) => return Some(name),
+            Err(_) => format!("a key has 1 to {KEY_BYTES_MAX} bytes, and this one has {}", key.len()),
+        };
+        self.count.fail(format!("{}: {why}", readable(key)));
+        None
+    }
+
     /// Returns the databases to copy, and remarks on what of the server cannot come along.
     async fn databases(&mut self, source: &mut Source, only: Option<u64>) -> Result<Vec<usize>, Failure> {
         let keyspace = source.ask(&[b"INFO"]).await?.text().unwrap_or_default();
@@ -176,26 +202,17 @@ impl Run<'_> {
         let (mut asked, mut bytes) = (Vec::new(), 0);
         for key in keys {
             let (Some(kind), Some(size)) = (answers.next(), answers.next()) else { break };
-            self.count.keys += 1;
-            self.progress.at(self.count.keys, 0);
+            self.count_key();
             let kind = kind.text().unwrap_or_default();
             if *kind == *b"none" {
                 continue;
             }
-            let refuse = |why: String| format!("{}: {why}", readable(key));
-            let Some(read) = reads(&kind, key) else {
-                self.count.fail(refuse(format!("Gramme has no type {}", String::from_utf8_lossy(&kind))));
+            let Some((name, read)) = self.name_of(bucket, key, &kind).zip(reads(&kind, key)) else {
                 continue;
             };
-            let Ok(name) = Key::new(bucket, key) else {
-                let why = format!("a key has 1 to {KEY_BYTES_MAX} bytes, and this one has {}", key.len());
-                self.count.fail(refuse(why));
-                continue;
-            };
-            self.count.has_streams |= *kind == *b"stream";
             let size = size.number().unwrap_or(0);
             if size > SIZE_MAX {
-                self.count.fail(refuse("it is too large".to_owned()));
+                self.count.fail(format!("{}: it is too large", readable(key)));
                 continue;
             }
             if bytes > READ_BYTES {
@@ -221,11 +238,22 @@ impl Run<'_> {
                 continue;
             };
             let ttl_ms = ttl.number().filter(|ttl| *ttl > 0).unwrap_or(0) as u64;
-            match content(&kind, held) {
-                Ok(None) => {}
-                Ok(held) => self.add(&name, held, ttl_ms).await?,
-                Err(why) => self.count.fail(format!("{}: {why}", readable(key))),
-            }
+            self.bring(&name, content(&kind, held), ttl_ms).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds a key to the rows if it holds something, or notes why it cannot come.
+    async fn bring(
+        &mut self,
+        key: &Key,
+        held: Result<Option<Content>, String>,
+        ttl_ms: u64,
+    ) -> Result<(), Failure> {
+        match held {
+            Ok(None) => {}
+            Ok(held) => self.add(key, held, ttl_ms).await?,
+            Err(why) => self.count.fail(format!("{}: {why}", readable(key.key()))),
         }
         Ok(())
     }

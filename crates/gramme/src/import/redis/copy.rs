@@ -42,7 +42,7 @@ pub(super) fn content(kind: &[u8], answer: Answer) -> Result<Option<Content>, St
             let texts = answer.texts().ok_or_else(changed)?;
             match other {
                 b"hash" => (Kind::Hash, in_pairs(texts)),
-                b"zset" => (Kind::Sorted, in_pairs(texts)),
+                b"zset" => (Kind::Sorted, in_pairs(texts).into_iter().map(scored).collect()),
                 b"set" => (Kind::Set, texts.into_iter().map(|member| (member, Bytes::new())).collect()),
                 _ => (Kind::List, list(texts)),
             }
@@ -64,6 +64,12 @@ pub(super) fn content(kind: &[u8], answer: Answer) -> Result<Option<Content>, St
 
 fn in_pairs(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
     texts.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+}
+
+/// Servers and dumps write the same score with different digits. It gets the fewest, so that a set that has not changed is the same.
+fn scored((member, score): (Bytes, Bytes)) -> (Bytes, Bytes) {
+    let number = std::str::from_utf8(&score).ok().and_then(|text| text.parse::<f64>().ok());
+    (member, number.map_or(score, |number| format!("{number:?}").trim_end_matches(".0").to_owned().into()))
 }
 
 /// Items get the same names in each run, so that a list that has not changed is the same.

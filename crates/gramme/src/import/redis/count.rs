@@ -48,7 +48,7 @@ impl Count {
     }
 
     /// Prints what became of the keys. Fails if one could not be brought.
-    pub(super) fn tell(&self, name: &str, seconds: f64, is_json: bool) -> Result<(), Failure> {
+    pub(super) fn tell(&self, place: &str, seconds: f64, is_json: bool) -> Result<(), Failure> {
         if is_json {
             print_json(&json!({
                 "keys": self.keys,
@@ -66,7 +66,7 @@ impl Count {
             let keys = counted(self.keys, "key", "keys");
             let (brought, same, deleted) = (grouped(self.brought), grouped(self.same), grouped(self.deleted));
             print_line(&format!(
-                "{keys} at {name}: {brought} brought, {same} the same as before, {deleted} deleted here, in {seconds:.1} s"
+                "{keys} {place}: {brought} brought, {same} the same as before, {deleted} deleted here, in {seconds:.1} s"
             ))?;
             if self.kept > 0 {
                 let some: Vec<String> = self.kept_keys.keys().map(|key| format!("{key:?}")).collect();

@@ -103,7 +103,7 @@ impl Answer {
     }
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 pub(super) struct Source {
@@ -112,6 +112,10 @@ pub(super) struct Source {
 }
 
 impl Source {
+    pub(super) fn over(stream: Box<dyn Stream>, name: String) -> Source {
+        Source { stream: BufReader::with_capacity(BUFFER_BYTES, stream), name }
+    }
+
     pub(super) async fn connect(address: &Address) -> Result<Source, Failure> {
         let name = address.shown();
         let no_answer = |why: String| Failure::failed(format!("{name} cannot be reached: {why}"));
@@ -134,7 +138,7 @@ impl Source {
                 )
             }
         };
-        let mut source = Source { stream: BufReader::with_capacity(BUFFER_BYTES, stream), name };
+        let mut source = Source::over(stream, name);
         if let Some(password) = &address.password {
             let login = address.user.iter().chain([password]).map(|part| part.as_bytes());
             let login: Vec<&[u8]> = std::iter::once(&b"AUTH"[..]).chain(login).collect();
@@ -179,7 +183,7 @@ impl Source {
         Ok(answers)
     }
 
-    fn hear(&mut self) -> Pin<Box<dyn Future<Output = io::Result<Answer>> + Send + '_>> {
+    pub(super) fn hear(&mut self) -> Pin<Box<dyn Future<Output = io::Result<Answer>> + Send + '_>> {
         Box::pin(async move {
             let (kind, rest) = self.line().await?;
             let odd = || io::Error::new(io::ErrorKind::InvalidData, "it does not speak as Redis does");

@@ -1,0 +1,191 @@
+//! `gramme import dump.rdb`: copies the keys of a dump of Redis. The checksum of a dump stands at its end, so the command reads it
+//! whole before it stores anything.
+//!
+//! A dump deletes nothing: it may be one of several, as those of a Redis Cluster are.
+
+use super::copy::content;
+use super::source::{Answer, Source};
+use super::{Address, Run, bucket_of};
+use crate::clock::now_ms;
+use crate::failure::Failure;
+use crate::import::LONG_BYTES;
+use crate::keys::readable;
+use crate::output::counted;
+use crate::progress::Progress;
+use bytes::Bytes;
+use gramme_client::Client;
+use gramme_core::limits::DATABASES;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Stdio;
+use tokio::process::{Child, Command};
+
+/// Returns whether a file is meant as a dump, by its name or its first bytes.
+pub(crate) fn is_meant(file: &Path) -> bool {
+    file.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb"))
+        || file.is_file()
+            && head_of(file).is_ok_and(|head| head.starts_with(REDIS) || head.starts_with(VALKEY))
+}
+
+fn head_of(file: &Path) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    File::open(file)?.take(16).read_to_end(&mut head)?;
+    Ok(head)
+}
+
+/// Copies the keys of a dump, and prints what came of it. With `from`, they count as brought from that server.
+pub(crate) async fn import(
+    client: &Client,
+    file: &Path,
+    from: Option<&Address>,
+    is_json: bool,
+) -> Result<(), Failure> {
+    let mut buckets = BTreeMap::new();
+    for number in look_through(file, is_json).await?.into_iter().filter(|number| *number < DATABASES) {
+        buckets.insert(number, bucket_of(client, number).await?);
+    }
+    let mut run = Run::begin(client, &from.map_or_else(|| ANY_DUMP.to_owned(), Address::shown), is_json)?;
+    let (mut dump, mut expired) = (Dump::open(file)?, 0);
+    let changed =
+        |why| Failure::failed(format!("{} has changed meanwhile ({why}): import it again", file.display()));
+    while let Some(Dumped { database, key, kind, expires_ms, held }) = dump.next().await.map_err(changed)? {
+        run.count_key();
+        let ttl_ms = expires_ms.map(|at| at.saturating_sub(now_ms()));
+        if ttl_ms == Some(0) {
+            expired += 1;
+            continue;
+        }
+        let Some(bucket) = buckets.get(&database) else {
+            run.count.fail(format!(
+                "{}: it is in database {database}, and Gramme has 0 to {}",
+                readable(&key),
+                DATABASES - 1
+            ));
+            continue;
+        };
+        let Some(name) = run.name_of(bucket, &key, &kind) else { continue };
+        let held = if let Answer::Refused(why) = held { Err(why) } else { content(&kind, held) };
+        run.bring(&name, held, ttl_ms.unwrap_or(0)).await?;
+    }
+    run.finish().await?;
+    run.count.remarks.extend(dump.remarks);
+    if expired > 0 {
+        run.count
+            .remarks
+            .push(format!("{} expired since the dump was made", counted(expired, "key has", "keys have")));
+    }
+    run.end(&format!("in {}", file.display()), is_json)
+}
+
+/// Reads a dump to its end, and returns its databases.
+async fn look_through(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Failure> {
+    let refused = |why: &str| Failure::failed(format!("{} {why}; nothing was stored", file.display()));
+    let unreadable = |e| Failure::io("cannot read", file, &e);
+    let about = file.metadata().map_err(unreadable)?;
+    if !about.is_file() {
+        return Err(refused("is no file that can be read twice: name the dump itself"));
+    }
+    match head_of(file).map_err(unreadable)? {
+        head if head.starts_with(REDIS) => {}
+        head if head.starts_with(VALKEY) => {
+            return Err(refused(&format!("is in the format of Valkey 9 or later: {BY_SERVER}")));
+        }
+        _ => return Err(refused("does not begin as a dump of Redis does: if it is compressed, unpack it")),
+    }
+    let mut progress = Progress::begin(None, is_json);
+    if !is_json && about.len() > LONG_BYTES {
+        progress.remark("reading the dump to its end before anything is stored");
+    }
+    let (mut dump, mut databases, mut keys) = (Dump::open(file)?, BTreeSet::new(), 0);
+    let whole = loop {
+        match dump.next().await {
+            Ok(Some(key)) => databases.insert(key.database),
+            Ok(None) => break Ok(databases),
+            Err(why) => break Err(why),
+        };
+        keys += 1;
+        progress.at(keys, 0);
+    };
+    progress.end();
+    let keys = counted(keys, "key", "keys");
+    whole.map_err(|why| {
+        refused(&format!("cannot be read after {keys} ({why}): copy it again, or {BY_SERVER}"))
+    })
+}
+
+/// A dump that another process parses: see [`super::parser`].
+struct Dump {
+    told: Source,
+    remarks: BTreeSet<String>,
+    _parser: Child,
+}
+
+/// A key of a dump.
+struct Dumped {
+    database: usize,
+    key: Bytes,
+    kind: Bytes,
+    expires_ms: Option<u64>,
+    held: Answer,
+}
+
+impl Dump {
+    fn open(file: &Path) -> Result<Dump, Failure> {
+        let open = || -> io::Result<Dump> {
+            let (ours, theirs) = UnixStream::pair()?;
+            ours.set_nonblocking(true)?;
+            let mut parser = Command::new(std::env::current_exe()?);
+            parser.args(["import", "--parse-dump", "--"]).arg(file).kill_on_drop(true);
+            parser.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
+            let told =
+                Source::over(Box::new(tokio::net::UnixStream::from_std(ours)?), file.display().to_string());
+            Ok(Dump { told, remarks: BTreeSet::new(), _parser: parser.spawn()? })
+        };
+        open().map_err(|e| Failure::io("cannot start the parser for", file, &e))
+    }
+
+    /// Returns the next key, or `None` at the end of a whole dump.
+    async fn next(&mut self) -> Result<Option<Dumped>, String> {
+        loop {
+            match self.told.hear().await {
+                Ok(Answer::Nothing) => return Ok(None),
+                Ok(Answer::Text(remark)) => {
+                    self.remarks.insert(String::from_utf8_lossy(&remark).into_owned())
+                }
+                Ok(Answer::Refused(why)) => return Err(why),
+                other => {
+                    return other
+                        .ok()
+                        .and_then(Dumped::of)
+                        .map(Some)
+                        .ok_or_else(|| "it is damaged".to_owned());
+                }
+            };
+        }
+    }
+}
+
+impl Dumped {
+    fn of(told: Answer) -> Option<Dumped> {
+        let [database, key, kind, expires_ms, held] = <[Answer; 5]>::try_from(told.list()?).ok()?;
+        let expires_ms = expires_ms.number().map(|at| at.max(0) as u64);
+        Some(Dumped {
+            database: database.number()?.try_into().ok()?,
+            key: key.text()?,
+            kind: kind.text()?,
+            expires_ms,
+            held,
+        })
+    }
+}
+
+/// How dumps begin.
+const REDIS: &[u8] = b"REDIS00";
+const VALKEY: &[u8] = b"VALKEY0";
+/// The server from which all dumps come if the user names none. No address is written so.
+const ANY_DUMP: &str = "a dump";
+const BY_SERVER: &str = "let its server load it, and import redis://HOST:PORT";

@@ -1,0 +1,55 @@
+//! Dumps of Redis come into a cluster whole, or not at all. `dumps/README.md` says what the dump holds.
+
+use crate::local::{Local, told};
+use serde_json::{Value as Json, json};
+use std::process::Output;
+
+const DUMP: &[u8] = include_bytes!("dumps/redis-7.rdb");
+
+fn import(cluster: &Local, name: &str, dump: &[u8]) -> Output {
+    let file = cluster.place.path().join(name);
+    std::fs::write(&file, dump).unwrap();
+    cluster.run(0, &["import", file.to_str().unwrap(), "--json"], b"")
+}
+
+#[test]
+fn all_types_come_and_the_rest_is_named() {
+    let cluster = Local::start(1);
+    cluster.ok(0, &["put", "default", "taken", "written here"], b"");
+    let output = import(&cluster, "backup-of-monday", DUMP);
+    let count: Json = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", told(&output)));
+    assert_eq!(
+        (output.status.code(), &count["keys"], &count["kept"]),
+        (Some(1), &json!(10), &json!(1)),
+        "{count:#}"
+    );
+    assert_eq!(count["reasons"], json!(["far: it is in database 20, and Gramme has 0 to 15"]));
+    assert!(count["remarks"].to_string().contains("1 key has expired"), "{count:#}");
+    for (key, value) in [
+        ("text", "pen"),
+        ("taken", "written here"),
+        ("hash", r#"{"ink":"2"}"#),
+        ("set", r#"["1","2"]"#),
+        ("board", r#"{"ann":0.5,"bob":100.0}"#),
+        ("list", r#"["b","a","b"]"#),
+        ("stream", r#"[["1-1",["a","1","b","2"]],["3-0",["c","3"]]]"#),
+    ] {
+        assert_eq!(cluster.ok(0, &["get", "default", key], b""), value);
+    }
+    let lasting = cluster.ok(0, &["export", "redis-db-3", "--format", "entries"], b"");
+    assert!(lasting.contains(r#""expires":"2099-01-01T00:0"#), "{lasting}");
+}
+
+#[test]
+fn nothing_of_a_damaged_dump_is_stored() {
+    let cluster = Local::start(1);
+    let flipped = |at: usize| [&DUMP[..at], &[!DUMP[at]], &DUMP[at + 1..]].concat();
+    let damaged = (0..DUMP.len()).step_by(37).flat_map(|at| [flipped(at), DUMP[..at].to_vec()]);
+    for dump in damaged.chain([flipped(DUMP.len() - 1), b"VALKEY080".to_vec(), b"REDIS0099".to_vec()]) {
+        let output = import(&cluster, "dump.rdb", &dump);
+        let words = String::from_utf8_lossy(&output.stderr);
+        let is_clear = words.ends_with("nothing was stored\n") && words.lines().count() == 1;
+        assert!(output.status.code() == Some(1) && output.stdout.is_empty() && is_clear, "{}", told(&output));
+    }
+    assert_eq!(cluster.ok(0, &["ls", "default"], b""), "");
+}
