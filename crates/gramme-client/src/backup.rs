@@ -6,6 +6,7 @@ use crate::problem::refusal;
 use crate::request::{Ask, IDEMPOTENCY_KEY, fresh_request_id};
 use bytes::Bytes;
 use gramme_core::RequestId;
+use gramme_core::limits::restore_ms;
 use hyper::Method;
 use serde_json::Value as Json;
 use std::time::Duration;
@@ -105,7 +106,7 @@ impl Client {
         };
         let mut ask = Ask::new(Method::POST, format!("{RECORDS}?{query}"))
             .header(IDEMPOTENCY_KEY, &restoring.run.to_string())?;
-        ask.granted = Some(COPY_TIME);
+        ask.granted = Some(COPY_TIME + Duration::from_millis(restore_ms(rows.len())));
         ask.body = rows;
         self.json(&ask).await
     }

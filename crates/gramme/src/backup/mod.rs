@@ -14,7 +14,7 @@ mod restore;
 mod users;
 mod verify;
 
-pub(crate) use restore::Restore;
+pub(crate) use restore::{Restore, retryable};
 
 use crate::failure::Failure;
 use clap::{Args, Subcommand};

@@ -286,7 +286,7 @@ impl Count {
 }
 
 /// Returns the error of a row that may succeed if it is sent again, if there is one.
-fn retryable(answer: &Json) -> Option<String> {
+pub(crate) fn retryable(answer: &Json) -> Option<String> {
     let failed = answer["failed"].as_array()?;
     let problem =
         failed.iter().map(|failed| &failed["problem"]).find(|problem| problem["retryable"] == true)?;

@@ -12,6 +12,7 @@ mod source;
 
 use super::Seen;
 use super::store::Waits;
+use crate::backup::retryable;
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::keys::readable;
@@ -275,10 +276,17 @@ impl<'c> Run<'c> {
         }
         let (client, restoring, rows) = (self.client.clone(), self.restoring.clone(), encoded.into_bytes());
         self.under_way.spawn(async move {
-            let mut waits = Waits::new();
+            let (mut waits, mut changed) = (Waits::new(), 0);
             loop {
-                let told = client.give_back(rows.clone(), &restoring).await;
-                if !waits.allow_another(told.as_ref().err()).await {
+                let mut told = client.give_back(rows.clone(), &restoring).await;
+                if let Ok(told) = &mut told {
+                    // A further attempt finds the keys unchanged that this one has written.
+                    changed += told["changed"].as_u64().unwrap_or(0);
+                    told["changed"] = changed.into();
+                }
+                let may_pass =
+                    told.as_ref().map_or_else(Error::is_retryable, |told| retryable(told).is_some());
+                if !may_pass || !waits.pause().await {
                     return Sent { told, count, deletes };
                 }
             }

@@ -122,9 +122,11 @@ impl Waits {
 
     /// Returns whether a call should be repeated, after a wait.
     pub(super) async fn allow_another(&mut self, failed: Option<&Error>) -> bool {
-        if !failed.is_some_and(Error::is_retryable) {
-            return false;
-        }
+        failed.is_some_and(Error::is_retryable) && self.pause().await
+    }
+
+    /// Waits before another attempt. Returns false if there have been enough.
+    pub(super) async fn pause(&mut self) -> bool {
         let Some(pause) = self.0.next() else { return false };
         sleep(*pause).await;
         true

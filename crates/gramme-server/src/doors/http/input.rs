@@ -228,16 +228,26 @@ pub(super) fn buffered(headers: &HeaderMap) -> Result<Option<bool>, Problem> {
     }
 }
 
-/// Reads the whole body, up to the largest value of any bucket. If a body is larger, the door reads on for a while
-/// before it refuses the body, since a client that is still sending would not see the answer.
+/// Reads the whole body, up to the largest value of any bucket.
 pub(super) async fn value(
+    service: &Arc<Service>,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<(Bytes, MemoryPermit), Problem> {
+    body_up_to(VALUE_BYTES_MAX, service, headers, body).await
+}
+
+/// Reads the whole body. If it is too large, the door reads on for a while
+/// before it refuses the body, since a client that is still sending would not see the answer.
+pub(super) async fn body_up_to(
+    bytes_max: usize,
     service: &Arc<Service>,
     headers: &HeaderMap,
     mut body: Body,
 ) -> Result<(Bytes, MemoryPermit), Problem> {
     let mut room = service.rooms.room();
     let announced = text_of(headers, "content-length")?.and_then(|text| text.parse::<usize>().ok());
-    let too_much = announced.filter(|&bytes| bytes > VALUE_BYTES_MAX);
+    let too_much = announced.filter(|&bytes| bytes > bytes_max);
     if too_much.is_some() && headers.contains_key(header::EXPECT) {
         return Err(too_large(too_much));
     }
@@ -250,10 +260,10 @@ pub(super) async fn value(
         let frame = frame.map_err(|e| Problem::bad_request(format!("the body broke off: {e}")))?;
         let Ok(piece) = frame.into_data() else { continue };
         received += piece.len();
-        if received > LINGER_BYTES_MAX {
+        if received > bytes_max + LINGER_BYTES_MAX {
             return Err(too_large(announced));
         }
-        if too_much.is_some() || received > VALUE_BYTES_MAX {
+        if too_much.is_some() || received > bytes_max {
             (first, whole) = (Bytes::new(), BytesMut::new());
             continue;
         }
@@ -268,7 +278,7 @@ pub(super) async fn value(
             whole.extend_from_slice(&piece);
         }
     }
-    if received > VALUE_BYTES_MAX {
+    if received > bytes_max {
         return Err(too_large(Some(received)));
     }
     room.begin(received).await;
@@ -331,7 +341,7 @@ const HEADERS: [&str; 7] = [
     "gramme-retry",
     "gramme-ttl",
 ];
-/// If a body is too large, the door reads at most this much of it before it closes the connection.
-const LINGER_BYTES_MAX: usize = 4 * VALUE_BYTES_MAX;
+/// If a body is too large, the door reads at most this much more of it before it closes the connection.
+const LINGER_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
 /// The largest body that the door reads as a JSON object. All valid objects are smaller.
 pub(super) const OBJECT_BYTES_MAX: usize = 64 << 10;

@@ -24,7 +24,7 @@ use futures_util::stream::{self, StreamExt};
 use gramme_core::backup::Rows;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::codec::decode_record;
-use gramme_core::limits::REQUEST_MS;
+use gramme_core::limits::{RESTORE_BYTES_MAX, restore_ms};
 use gramme_core::record::Content;
 use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, counter, ring};
 use gramme_node::request::{self, Call, Get, Listed, Restore};
@@ -62,7 +62,7 @@ pub(super) async fn post(
     let (parts, body) = request.into_parts();
     let way = way_of(&input::query(&parts.uri, &["anew", "overwrite"])?)?;
     let run = input::request_id(&parts.headers)?;
-    let (body, _room) = input::value(&service, &parts.headers, body).await?;
+    let (body, _room) = input::body_up_to(RESTORE_BYTES_MAX, &service, &parts.headers, body).await?;
     let rows: Vec<Restore> = Rows::new(body)
         .map(|row| row.map(|(key, record)| Restore { key, record }))
         .collect::<Result<_, _>>()
@@ -125,9 +125,9 @@ fn way_of(query: &[(String, Vec<u8>)]) -> Result<Way, Problem> {
 
 /// Joins a row as it is. If the key cannot be read before or after the join, it counts as changed.
 async fn join(service: &Service, row: Restore) -> Result<Given, Problem> {
-    let (key, record) = (row.key.clone(), decoded(&row)?);
-    let before = glance(service, &key).await.ok();
-    let call = Call::new(REQUEST_MS, request::Request::Restore(Box::new(row)));
+    let (key, record, timeout_ms) = (row.key.clone(), decoded(&row)?, time_for(&row));
+    let before = glance(service, &key, timeout_ms).await.ok();
+    let call = Call::new(timeout_ms, request::Request::Restore(Box::new(row)));
     match service.shards.call(call).await {
         request::Response::Restored(_) => {}
         other => return Err(failed(other)),
@@ -140,7 +140,7 @@ async fn join(service: &Service, row: Restore) -> Result<Given, Problem> {
     }
     // Reads the key again, since homes may have refused the row: they may know more of the key's past than its record
     // says.
-    let after = glance(service, &key).await.ok();
+    let after = glance(service, &key, timeout_ms).await.ok();
     Ok(if after.is_some_and(|after| live(&after.record) == was) { Given::Same } else { Given::Changed })
 }
 
@@ -159,7 +159,7 @@ async fn write_anew(service: &Service, row: &Restore, run: RequestId) -> Result<
         } else {
             put.context = Some(Context::blind());
         }
-        match keys::put(service, REQUEST_MS, put).await {
+        match keys::put(service, time_for(row), put).await {
             Err(failure) if failure.reason == Reason::Unexpected => return Ok(Given::Kept),
             written => _ = written?,
         }
@@ -176,7 +176,7 @@ async fn write_over(
     writes: bool,
 ) -> Result<Given, Problem> {
     let mut record = decoded(row)?;
-    let Seen { record: found, mode, now_ms } = glance(service, &row.key).await?;
+    let Seen { record: found, mode, now_ms } = glance(service, &row.key, time_for(row)).await?;
     counter::show(&mut record, now_ms);
     collection::show(&mut record, now_ms);
     let (then, now) = (shown(&record, mode, now_ms), shown(&found, mode, now_ms));
@@ -196,10 +196,10 @@ async fn write_over(
     }
     // The first value replaces everything that the key holds, and the others are added as siblings.
     let get = Get { r: Some(Level::Quorum), ..Get::new(row.key.clone()) };
-    let mut context = keys::get(service, REQUEST_MS, get).await?.context;
+    let mut context = keys::get(service, time_for(row), get).await?.context;
     for sibling in then {
         let put = Put { context: Some(context), ..put_of(&row.key, sibling, now_ms, run) };
-        keys::put(service, REQUEST_MS, put).await?;
+        keys::put(service, time_for(row), put).await?;
         context = Context::blind();
     }
     Ok(Given::Changed)
@@ -210,7 +210,7 @@ async fn follow(service: &Service, row: &Restore, run: RequestId) -> Result<Give
     let (record, key) = (decoded(row)?, &row.key);
     let mode = service.settings_of(key.bucket()).await?.mode;
     let get = Get { r: Some(Level::Quorum), ..Get::new(key.clone()) };
-    let got = keys::get(service, REQUEST_MS, get).await?;
+    let got = keys::get(service, time_for(row), get).await?;
     let (then, now) = (shown(&record, mode, got.now_ms), shown(&got.record, mode, got.now_ms));
     if are_same(&then, &now, SAME_END_OWN_MS) {
         return Ok(Given::Same);
@@ -227,7 +227,7 @@ async fn follow(service: &Service, row: &Restore, run: RequestId) -> Result<Give
     };
     let expect =
         if got.record.siblings().is_empty() { Expect::Absent } else { Expect::Tag(got.record.tag()) };
-    match keys::put(service, REQUEST_MS, Put { expect: Some(expect), retry: true, ..put }).await {
+    match keys::put(service, time_for(row), Put { expect: Some(expect), retry: true, ..put }).await {
         Err(failure) if failure.reason == Reason::Unexpected => Ok(Given::Kept),
         written => {
             written?;
@@ -283,13 +283,18 @@ struct Seen {
 
 /// Reads a key without the bytes of its values. To do so, it lists one key: of all keys that begin with `key`, `key`
 /// itself is the first.
-async fn glance(service: &Service, key: &Key) -> Result<Seen, Problem> {
+async fn glance(service: &Service, key: &Key, timeout_ms: u64) -> Result<Seen, Problem> {
     let all = Listing::of(key.bucket());
-    let listing = Listing { prefix: key.key(), keys_max: 1, values: true, r: Some(Level::Quorum), ..all };
+    let listing =
+        Listing { prefix: key.key(), keys_max: 1, values: true, r: Some(Level::Quorum), timeout_ms, ..all };
     let partition = ring::partition_of(key, service.partitions());
     let Listed { entries, mode, now_ms, .. } = listing.page(service, partition, None).await?;
     let own = entries.into_iter().find(|(found, _)| found == key.key());
     Ok(Seen { record: own.map(|(_, record)| record).unwrap_or_default(), mode, now_ms })
+}
+
+fn time_for(row: &Restore) -> u64 {
+    restore_ms(row.record.len())
 }
 
 fn decoded(row: &Restore) -> Result<Record, Problem> {
