@@ -244,4 +244,8 @@ func (b *Bucket[T]) settings(ctx context.Context) (settings, error) {
 }
 
 // place names a key for the text of an error.
-func (b *Bucket[T]) place(key string) string { return b.name + "/" + key }
+// place names a key in an error, which may go to a log or a terminal.
+func (b *Bucket[T]) place(key string) string {
+	quoted := fmt.Sprintf("%q", key)
+	return b.name + "/" + quoted[1:len(quoted)-1]
+}

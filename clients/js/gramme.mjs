@@ -566,8 +566,9 @@ class Bucket {
     }
   }
 
+  /** Names a key in an error, which may go to a log or a terminal. */
   #place(key) {
-    return `${this.name}/${bytesOf(key)}`;
+    return `${this.name}/${String(bytesOf(key)).replace(/[\p{C}\p{Zl}\p{Zp}]/gu, encodeURIComponent)}`;
   }
 }
 

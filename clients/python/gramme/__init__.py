@@ -601,7 +601,9 @@ class Bucket(Generic[V]):
             raise Error(text, "not_understood") from None
 
     def _place(self, key: Key) -> str:
-        return f"{self.name}/{_bytes(key).decode('utf-8', 'backslashreplace')}"
+        """Names a key in an error, which may go to a log or a terminal."""
+        text = _bytes(key).decode("utf-8", "backslashreplace")
+        return f"{self.name}/{text if text.isprintable() else repr(text)}"
 
 
 class _Found(NamedTuple):

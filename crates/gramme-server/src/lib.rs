@@ -18,6 +18,7 @@ pub mod convert {
 mod damaged;
 mod doors;
 mod emptied;
+pub mod escapes;
 pub mod figures;
 mod files;
 mod health;

@@ -3,6 +3,7 @@
 //! If something fails in the storage engine, the engine writes the reason through the crate `log`. These messages join
 //! the others under the module `fjall`; `log.level = "info,fjall=debug"` shows more of them.
 
+use crate::escapes::{self, Escaping};
 use crate::settings::{LogFormat, Settings};
 use crate::users::audit;
 use gramme_storage::fjall::MERGE_PUT_OFF;
@@ -12,7 +13,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Mutex;
 use tracing::Level;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::prelude::*;
 
 /// Starts to write this process's log to standard error, and the audit log also to its file. Later calls change
@@ -27,19 +30,37 @@ pub fn start(settings: &Settings) -> Result<(), String> {
     log::set_max_level(shown.map_or(log::LevelFilter::Off, |(theirs, _)| theirs.to_level_filter()));
     let _ = log::set_logger(&EngineLog);
     let audit = settings.audit_file.as_deref().map(audit_file).transpose()?.map(|file| {
-        let lines = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(Mutex::new(file));
+        let lines = tracing_subscriber::fmt::layer()
+            .json()
+            .flatten_event(true)
+            .with_writer(Mutex::new(Escaping::new(file)));
         lines.with_filter(Targets::new().with_target(audit::TARGET, LevelFilter::INFO))
     });
     let registry = tracing_subscriber::registry().with(filter).with(audit);
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = tracing_subscriber::fmt::layer();
     // Ignores an error: other code in this process then writes a log already, which is as good.
     let _ = match settings.log_format {
         LogFormat::Text => {
+            let lines = lines.with_writer(std::io::stderr).fmt_fields(OneLine);
             registry.with(lines.with_target(false).with_ansi(std::io::stderr().is_terminal())).try_init()
         }
-        LogFormat::Json => registry.with(lines.json().flatten_event(true)).try_init(),
+        LogFormat::Json => {
+            let lines = lines.with_writer(|| Escaping::new(std::io::stderr()));
+            registry.with(lines.json().flatten_event(true)).try_init()
+        }
     };
     Ok(())
+}
+
+/// Writes the message and the fields of an event on one line, whatever text of users they hold.
+struct OneLine;
+
+impl<'w> FormatFields<'w> for OneLine {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escapes::line(&text))
+    }
 }
 
 /// Opens the file of the audit log, to append to it. Only its owner can read it.

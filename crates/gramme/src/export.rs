@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::import::no_twins;
 use crate::keys::readable;
 use crate::nodes::Nodes;
-use crate::output::{counted, grouped};
+use crate::output::{counted, grouped, remark, stdout};
 use crate::progress::{Progress, rate};
 use crate::rows::{Format, Writer};
 use clap::Args;
@@ -40,6 +40,9 @@ pub(crate) struct Export {
     /// Only these columns, in this order [default: all; in TSV and CSV those of the first row]
     #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
     columns: Vec<String>,
+    /// In TSV and CSV, put no apostrophe before fields that a spreadsheet would run as formulas
+    #[arg(long)]
+    verbatim: bool,
     /// Print the count as JSON on stderr, and no progress
     #[arg(long)]
     json: bool,
@@ -57,6 +60,8 @@ struct Count {
     failed: u64,
     /// The number of rows whose value expires or has metadata, which the file does not contain.
     bare: u64,
+    /// The number of fields that got an apostrophe, because they look like formulas.
+    formulas: u64,
     reasons: Vec<String>,
     /// Columns that the user chose and that no row has.
     unseen: Vec<String>,
@@ -87,7 +92,7 @@ impl Export {
         let partial = self.out.as_deref().map(partial_of);
         let output: Box<dyn Write> = match &partial {
             Some(path) => Box::new(File::create(path).map_err(|e| Failure::io("cannot write", path, &e))?),
-            None => Box::new(io::stdout()),
+            None => stdout(),
         };
         let mut sink = self.sink(Box::new(BufWriter::with_capacity(1 << 18, output)));
         let mut progress = Progress::begin(None, self.json);
@@ -115,7 +120,7 @@ impl Export {
         let named = self.out.as_deref().and_then(Format::of);
         match self.format.or(named).unwrap_or(Format::Jsonl) {
             Format::Entries => Sink::Entries(output),
-            format => Sink::Rows(Writer::new(output, format, self.columns.clone())),
+            format => Sink::Rows(Writer::new(output, format, self.columns.clone()).verbatim(self.verbatim)),
         }
     }
 
@@ -145,18 +150,19 @@ impl Export {
 
     fn tell(&self, count: &Count, time: std::time::Duration) {
         if self.json {
-            eprintln!(
-                "{}",
-                json!({
-                    "keys": count.keys,
-                    "written": count.written,
-                    "conflicts": count.conflicts,
-                    "failed": count.failed,
-                    "bare": count.bare,
-                    "reasons": count.reasons,
-                    "unseen_columns": count.unseen,
-                    "seconds": time.as_secs_f64(),
+            remark(
+                &json!({
+                                    "keys": count.keys,
+                                    "written": count.written,
+                                    "conflicts": count.conflicts,
+                                    "failed": count.failed,
+                                    "bare": count.bare,
+                                    "formulas": count.formulas,
+                                    "reasons": count.reasons,
+                                    "unseen_columns": count.unseen,
+                                    "seconds": time.as_secs_f64(),
                 })
+                .to_string(),
             );
             return;
         }
@@ -167,7 +173,7 @@ impl Export {
             time.as_secs_f64(),
             grouped(count.left_out())
         );
-        count.reasons.iter().for_each(|reason| eprintln!("{reason}"));
+        count.reasons.iter().for_each(|reason| remark(reason));
         if count.left_out() > count.reasons.len() as u64 {
             eprintln!("... and {} more", grouped(count.left_out() - count.reasons.len() as u64));
         }
@@ -175,6 +181,12 @@ impl Export {
             eprintln!(
                 "{} expire or have metadata, which rows do not say: --format entries keeps it",
                 counted(count.bare, "row", "rows")
+            );
+        }
+        if count.formulas > 0 {
+            let formulas = counted(count.formulas, "formula", "formulas");
+            eprintln!(
+                "{formulas} got an apostrophe in front, so that spreadsheets show text: --verbatim leaves it out"
             );
         }
         if !count.unseen.is_empty() {
@@ -195,6 +207,7 @@ impl Sink {
             (Sink::Rows(rows), [value]) => match rows.row(value)? {
                 Ok(()) => {
                     count.written += 1;
+                    count.formulas = rows.formulas;
                     count.bare += u64::from(says_more(entry));
                 }
                 Err(why) => {

@@ -1,6 +1,7 @@
 //! The failure of a command: one clear sentence on stderr, and an exit code that tells scripts what happened
 //! (docs/cli.md).
 
+use crate::output::remark;
 use std::process::ExitCode;
 
 /// Why a command did not do what it was asked.
@@ -40,7 +41,7 @@ impl Failure {
     /// Prints the sentence and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         if !self.sentence.is_empty() {
-            eprintln!("gramme: {}", self.sentence);
+            remark(&format!("gramme: {}", self.sentence));
         }
         ExitCode::from(self.exit)
     }

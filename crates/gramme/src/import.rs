@@ -55,6 +55,9 @@ pub(crate) struct Import {
     /// In CSV, a backslash before a quote, a separator or a backslash makes it part of the field
     #[arg(long)]
     backslashes: bool,
+    /// In TSV and CSV, keep an apostrophe before a formula; export puts one there
+    #[arg(long)]
+    verbatim: bool,
     /// How the file encodes text, such as windows-1252 [default: UTF-8, or UTF-16 if it shows]
     #[arg(long, value_name = "NAME", value_parser = rows::encoding)]
     encoding: Option<&'static Encoding>,
@@ -150,6 +153,7 @@ impl Import {
             encoding: self.encoding,
             separator: self.separator,
             backslashes: self.backslashes,
+            verbatim: self.verbatim,
             columns: self.columns.clone(),
         };
         let reader =

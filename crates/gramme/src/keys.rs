@@ -5,6 +5,7 @@ use crate::failure::Failure;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use gramme_server::escapes::is_obeyed;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use serde_json::Value as Json;
 use std::ffi::OsString;
@@ -71,7 +72,7 @@ impl Notation {
 /// Returns a key in a form that people can read.
 pub(crate) fn readable(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
-        Ok(text) if !text.chars().any(char::is_control) => text.to_string(),
+        Ok(text) if !text.contains(is_obeyed) => text.to_string(),
         _ => percent_encode(key, UNPRINTED).to_string(),
     }
 }

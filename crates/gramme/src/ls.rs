@@ -4,7 +4,7 @@
 use crate::failure::Failure;
 use crate::keys::{Notation, pasted};
 use crate::nodes::Nodes;
-use crate::output::{counted, print_line};
+use crate::output::{counted, print_line, stdout};
 use clap::Args;
 use gramme_client::{Client, Listing};
 use serde_json::json;
@@ -57,9 +57,8 @@ impl Ls {
     async fn keys(&self, client: &Client, bucket: &str) -> Result<(), Failure> {
         let prefix = self.prefix.as_ref().map(|typed| self.notation.read(typed)).unwrap_or_default();
         let mut list = client.list(bucket, Listing { prefix: prefix.into(), ..Listing::default() })?;
-        let stdout = std::io::stdout();
-        let to_terminal = stdout.is_terminal();
-        let mut out = std::io::BufWriter::new(stdout.lock());
+        let to_terminal = std::io::stdout().is_terminal();
+        let mut out = std::io::BufWriter::new(stdout());
         let (mut keys, mut conflicts, mut first) = (0u64, 0u64, None);
         while self.limit.is_none_or(|limit| keys < limit) {
             let Some(entry) = list.next().await? else { break };

@@ -2,9 +2,21 @@
 
 use crate::failure::Failure;
 use comfy_table::{Table, presets};
+use gramme_server::escapes::{self, Escaping};
 pub(crate) use gramme_server::figures::{counted, grouped};
 use serde_json::Value as Json;
 use std::io::{IsTerminal, Write};
+
+/// Returns stdout. Files and pipes get every byte as it is. A terminal gets control characters as escapes, since it would obey them.
+pub(crate) fn stdout() -> Box<dyn Write> {
+    let out = std::io::stdout().lock();
+    if out.is_terminal() { Box::new(Escaping::new(out)) } else { Box::new(out) }
+}
+
+/// Prints to stderr a text that may quote keys, values or files.
+pub(crate) fn remark(text: &str) {
+    eprintln!("{}", escapes::lines(text.as_bytes()));
+}
 
 /// Prints a JSON document, indented so that people can read it.
 pub(crate) fn print_json(json: &Json) -> Result<(), Failure> {
@@ -13,17 +25,17 @@ pub(crate) fn print_json(json: &Json) -> Result<(), Failure> {
 }
 
 pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
+    let mut out = stdout();
     writeln!(out, "{text}")?;
     Ok(out.flush()?)
 }
 
-/// Prints a value unchanged. On a terminal it adds an end of line if there is none, so that the prompt begins on its
+/// Prints a value. On a terminal it adds an end of line if there is none, so that the prompt begins on its
 /// own line.
 pub(crate) fn print_value(bytes: &[u8]) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
+    let mut out = stdout();
     out.write_all(bytes)?;
-    if out.is_terminal() && !bytes.ends_with(b"\n") {
+    if std::io::stdout().is_terminal() && !bytes.ends_with(b"\n") {
         out.write_all(b"\n")?;
     }
     Ok(out.flush()?)
@@ -53,5 +65,5 @@ pub(crate) fn remark_explanation(via: &gramme_client::Via) {
         via.node,
         via.acks.as_deref().map(|a| format!("; acks {a}")).unwrap_or_default()
     );
-    via.explain.iter().for_each(|line| eprintln!("{line}"));
+    via.explain.iter().for_each(|line| remark(line));
 }

@@ -11,7 +11,7 @@ use super::manifest::Manifest;
 use super::users::{self, Restored};
 use super::verify::rows_of;
 use crate::failure::Failure;
-use crate::keys::{Notation, readable};
+use crate::keys::{Notation, named_in, readable};
 use crate::nodes::Nodes;
 use crate::output::{counted, grouped, print_json, print_line};
 use crate::progress::Progress;
@@ -276,10 +276,8 @@ impl Count {
         self.failed += answer["failures"].as_u64().unwrap_or_default();
         for failed in answer["failed"].as_array().into_iter().flatten() {
             if self.reasons.len() < REASONS_MAX {
-                let key = failed["key"].as_str().unwrap_or("a key of no text");
-                let bucket = failed["bucket"].as_str().unwrap_or_default();
                 let detail = failed["problem"]["detail"].as_str().unwrap_or_default();
-                self.reasons.push(format!("{bucket} {key}: {detail}"));
+                self.reasons.push(format!("{}: {detail}", named_in(failed)));
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Why some rows or keys were not stored. Only the first reasons are kept.
 
-use crate::output::grouped;
+use crate::output::{grouped, remark};
 
 #[derive(Debug, Default)]
 pub(super) struct Reasons {
@@ -18,7 +18,7 @@ impl Reasons {
     }
 
     pub(super) fn print(&self) {
-        self.first.iter().for_each(|reason| eprintln!("{reason}"));
+        self.first.iter().for_each(|reason| remark(reason));
         if self.failed > self.first.len() as u64 {
             eprintln!("... and {} more", grouped(self.failed - self.first.len() as u64));
         }

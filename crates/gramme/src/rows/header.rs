@@ -4,7 +4,7 @@
 
 use super::fields::{Dialect, Fault, Field};
 use super::lines::{Line, Lines};
-use super::{Format, Options, not_utf8};
+use super::{Format, Options, formulas, not_utf8};
 use gramme_core::limits::HEADER_LINES_MAX;
 use std::io::BufRead;
 
@@ -68,7 +68,9 @@ impl Header {
             let Some(key) = key else { break };
             for dialect in &dialects {
                 match header(&head, *dialect, key) {
-                    Ok(Some((row, dialect))) => return Header::of(row, dialect, skipped).map(Some),
+                    Ok(Some((row, dialect))) => {
+                        return Header::of(row, dialect, skipped, options.verbatim).map(Some);
+                    }
                     // The next line may close this quote. A less likely separator would find only a part of the
                     // header.
                     Err(Fault::Open(_)) => break,
@@ -79,13 +81,16 @@ impl Header {
         if head.is_empty() { Ok(None) } else { Err(missing(&head, &dialects, key)) }
     }
 
-    fn of(mut row: Row, dialect: Dialect, skipped: u64) -> Result<Header, String> {
+    fn of(mut row: Row, dialect: Dialect, skipped: u64, verbatim: bool) -> Result<Header, String> {
         let line = skipped + row.line;
         let is_space = |byte: &u8| dialect.quotes && *byte == b' ';
         let is_nameless = |field: &Field| !field.quoted && field.text.iter().all(is_space);
         let named = row.fields.iter().rposition(|field| !is_nameless(field)).map_or(0, |last| last + 1);
         let nameless = row.fields.len() - named;
         row.fields.truncate(named);
+        if !verbatim {
+            formulas::unescape(&mut row.fields);
+        }
         let names = row.fields.into_iter().map(|field| name(field, dialect));
         let columns =
             names.collect::<Option<Vec<String>>>().ok_or_else(|| format!("line {line}: {}", not_utf8()))?;
@@ -140,7 +145,8 @@ fn rows(head: &[u8], dialect: Dialect) -> Result<Vec<(u64, Vec<Field>)>, Fault> 
 /// Returns the position of the key column: the column with exactly this name, or the only one that differs just in
 /// case or in spaces around it.
 fn position(fields: &[Field], key: &str) -> Option<usize> {
-    if let Some(at) = fields.iter().position(|field| field.text == key.as_bytes()) {
+    let exactly = |name: &str| fields.iter().position(|field| field.text == name.as_bytes());
+    if let Some(at) = formulas::escaped(key).and_then(|name| exactly(&name)).or_else(|| exactly(key)) {
         return Some(at);
     }
     let plain = |text: &str| text.trim().to_lowercase();

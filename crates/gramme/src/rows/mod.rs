@@ -11,6 +11,7 @@
 mod decode;
 mod entry;
 mod fields;
+mod formulas;
 mod header;
 mod lines;
 mod object;
@@ -65,6 +66,8 @@ pub(crate) struct Options {
     pub(crate) separator: Option<u8>,
     /// Whether a backslash makes the next character an ordinary one.
     pub(crate) backslashes: bool,
+    /// Whether an apostrophe before a formula belongs to its field.
+    pub(crate) verbatim: bool,
     /// The names of the columns, if the file has no header.
     pub(crate) columns: Vec<String>,
 }

@@ -7,7 +7,7 @@ use super::header::Header;
 use super::lines::{Line, Lines};
 use super::remarks::{Oddity, Remarks};
 use super::values::Values;
-use super::{BadRow, Format, Life, Options, Row, Stored, entry, object, unreadable, utf8};
+use super::{BadRow, Format, Life, Options, Row, Stored, entry, formulas, object, unreadable, utf8};
 use gramme_core::limits::ENTRY_BYTES_MAX;
 use serde::Serializer;
 use std::collections::BTreeMap;
@@ -23,6 +23,7 @@ pub(crate) struct Reader<R> {
     /// A line that was read ahead, to see whether the first object is an entry.
     held: Option<Line>,
     remarks: Remarks,
+    verbatim: bool,
 }
 
 enum Rows {
@@ -42,8 +43,15 @@ impl<R: BufRead> Reader<R> {
         let lines = Lines::new(Text::new(input, options.encoding)?);
         let key_name = key.unwrap_or_default().to_string();
         let rows = Rows::Entries;
-        let mut reader =
-            Reader { lines, key: key_name, rows, values: None, held: None, remarks: Remarks::default() };
+        let mut reader = Reader {
+            lines,
+            key: key_name,
+            rows,
+            values: None,
+            held: None,
+            remarks: Remarks::default(),
+            verbatim: options.verbatim,
+        };
         reader.rows = match format {
             Format::Tsv | Format::Csv if !options.columns.is_empty() => {
                 Rows::Table(Header::given(format, options, key)?)
@@ -114,7 +122,10 @@ impl<R: BufRead> Reader<R> {
                     if line.text.is_empty() || header.columns.len() > 1 && line.is_blank() {
                         continue;
                     }
-                    let fields = header.dialect.row(line, &mut self.lines)?;
+                    let mut fields = header.dialect.row(line, &mut self.lines)?;
+                    if !self.verbatim && formulas::unescape(&mut fields) {
+                        self.remarks.add(Oddity::Formula, number);
+                    }
                     let is_empty = fields.len() > 1 && fields.iter().all(|field| field.text.is_empty());
                     let is_header = header.is_repeated_by(&fields);
                     if is_empty || marked && is_header {

@@ -18,6 +18,8 @@ pub(super) enum Oddity {
     /// The names of columns in a TSV file have spaces around them.
     SpacesInNames,
     SpacesInKey,
+    /// A formula has lost the apostrophe before it.
+    Formula,
     /// A quoted field continues over lines that look like rows.
     RowsInField,
 }
@@ -49,6 +51,9 @@ impl Oddity {
             }
             Oddity::QuotesKept => {
                 "quotes around a field are part of it in TSV: if a spreadsheet wrote the file, add --format csv"
+            }
+            Oddity::Formula => {
+                "an apostrophe before a formula, as export writes it, was left out: --verbatim keeps it"
             }
             Oddity::RuleKept => "a line of dashes was taken for a row",
             Oddity::NullKept => "\\N is kept as text: some databases write it for no value",

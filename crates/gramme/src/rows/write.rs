@@ -1,9 +1,9 @@
 //! Writes rows to a file. The columns are those that the user chose. Without a choice, JSON lines have all columns,
 //! and TSV and CSV those of the first row.
 
-use super::Format;
 use super::lines::BYTE_ORDER_MARK;
 use super::object::{self, Object};
+use super::{Format, formulas};
 use indexmap::IndexMap;
 use std::io::{self, Write};
 
@@ -17,13 +17,21 @@ pub(crate) struct Writer<W: Write> {
     /// Chosen columns that no row has had so far.
     unseen: Vec<String>,
     header_due: bool,
+    verbatim: bool,
+    /// How many fields got an apostrophe before them.
+    pub(crate) formulas: u64,
 }
 
 impl<W: Write> Writer<W> {
     /// Begins a file. If `columns` is empty, the rows decide the columns.
     pub(crate) fn new(output: W, format: Format, columns: Vec<String>) -> Writer<W> {
         let (chosen, unseen) = (!columns.is_empty(), columns.clone());
-        Writer { output, format, columns, chosen, unseen, header_due: true }
+        Writer { output, format, columns, chosen, unseen, header_due: true, verbatim: false, formulas: 0 }
+    }
+
+    /// Sets whether [`formulas`] are written as they are.
+    pub(crate) fn verbatim(self, verbatim: bool) -> Writer<W> {
+        Writer { verbatim, ..self }
     }
 
     /// Writes a value as a row, or returns why this format cannot hold it. The outer error means that the output
@@ -49,7 +57,7 @@ impl<W: Write> Writer<W> {
         if std::mem::take(&mut self.header_due) {
             self.header()?;
         }
-        self.line(&fields, false)?;
+        self.line(fields, false)?;
         Ok(Ok(()))
     }
 
@@ -111,10 +119,17 @@ impl<W: Write> Writer<W> {
             write!(self.output, "{BYTE_ORDER_MARK}")?;
         }
         let spaced = columns.iter().any(|name| name.trim() != name);
-        self.line(&columns, spaced || columns.last().is_some_and(String::is_empty))
+        let quoted = spaced || columns.last().is_some_and(String::is_empty);
+        self.line(columns, quoted)
     }
 
-    fn line(&mut self, fields: &[String], quoted: bool) -> io::Result<()> {
+    fn line(&mut self, mut fields: Vec<String>, quoted: bool) -> io::Result<()> {
+        for field in fields.iter_mut().filter(|_| !self.verbatim) {
+            if let Some(escaped) = formulas::escaped(field) {
+                *field = escaped;
+                self.formulas += 1;
+            }
+        }
         if self.format == Format::Tsv {
             return writeln!(self.output, "{}", fields.join("\t"));
         }

@@ -38,7 +38,7 @@ fn text() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
         3 => "[a-z0-9]{1,4}".boxed(),
         2 => prop::sample::select(vec![
-            "\"", ",", ";", "\t", "|", " ", "\n", "\r", "\r\n", "\\", "'", "\u{feff}", "\u{a0}", "ä", "☃", "\0", "#", "sep=", "null", "-0",
+            "\"", ",", ";", "\t", "|", " ", "\n", "\r", "\r\n", "\\", "'", "\u{feff}", "\u{a0}", "ä", "☃", "\0", "#", "sep=", "null", "-0", "=", "@a(",
         ]).prop_map(str::to_string).boxed(),
         1 => any::<char>().prop_map(String::from).boxed(),
     ];

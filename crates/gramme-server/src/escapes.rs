@@ -1,0 +1,86 @@
+//! Keeps users' text from giving orders to a terminal, or forging lines of a log. Such characters are written as JSON escapes them, as in
+//! `\u001b`, so JSON that passes through here means the same as before.
+
+use std::io::{self, Write};
+
+/// Returns whether a terminal would obey a character: it is a control character, ends a line, or turns the direction of the text.
+pub fn is_obeyed(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes a text that must stay on one line.
+pub fn line(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    text.chars().for_each(|c| push(&mut escaped, c));
+    escaped
+}
+
+/// Escapes a text, but for its tabs and ends of lines. A byte that is no UTF-8 is written as in `\xff`.
+pub fn lines(text: &[u8]) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for chunk in text.utf8_chunks() {
+        let valid = chunk.valid();
+        for (at, c) in valid.char_indices() {
+            match matches!(c, '\n' | '\t') || valid[at..].starts_with("\r\n") {
+                true => escaped.push(c),
+                false => push(&mut escaped, c),
+            }
+        }
+        escaped.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    escaped
+}
+
+fn push(escaped: &mut String, c: char) {
+    if is_obeyed(c) { escaped.push_str(&format!("\\u{:04x}", u32::from(c))) } else { escaped.push(c) }
+}
+
+/// An output that escapes as [`lines`] does. It passes on whole lines, so that it cuts no character in two.
+pub struct Escaping<W> {
+    output: W,
+    begun: Vec<u8>,
+}
+
+impl<W> Escaping<W> {
+    pub fn new(output: W) -> Escaping<W> {
+        Escaping { output, begun: Vec::new() }
+    }
+}
+
+impl<W: Write> Write for Escaping<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        if whole > 0 {
+            self.begun.extend(&bytes[..whole]);
+            self.flush()?;
+        }
+        self.begun.extend(&bytes[whole..]);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.output.write_all(lines(&std::mem::take(&mut self.begun)).as_bytes())?;
+        self.output.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn orders_are_shown_and_text_stays() {
+        assert_eq!(lines(b"a\tb\r\n\x1b[2J\rc\x9b"), "a\tb\r\n\\u001b[2J\\u000dc\\x9b");
+        assert_eq!(line("ä\nשלום\u{202e}"), "ä\\u000aשלום\\u202e");
+    }
+
+    #[test]
+    fn json_means_the_same_however_it_is_cut() -> io::Result<()> {
+        let json = serde_json::json!(["☃\\\u{9b}2J\u{7f}\u{2066}"]);
+        let mut escaping = Escaping::new(Vec::new());
+        format!("{json:#}\n").bytes().try_for_each(|byte| escaping.write_all(&[byte]))?;
+        assert!(!String::from_utf8_lossy(&escaping.output).replace('\n', "").contains(is_obeyed));
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&escaping.output)?, json);
+        Ok(())
+    }
+}
