@@ -11,16 +11,16 @@ use std::ffi::OsString;
 
 #[derive(Args)]
 #[command(
-    allow_missing_positional = true,
+    override_usage = "gramme ring [OPTIONS] [BUCKET] <KEY>",
     after_help = "Examples:\n  gramme ring carts u42\n  gramme ring greeting            a key of bucket default"
 )]
 pub(crate) struct Ring {
-    /// The bucket
-    #[arg(default_value = "default")]
-    bucket: String,
+    /// The bucket; or, if nothing follows, a key of the bucket default
+    #[arg(value_name = "BUCKET")]
+    first: OsString,
     /// The key
-    #[arg(required = true)]
-    key: OsString,
+    #[arg(allow_negative_numbers = true)]
+    key: Option<OsString>,
     /// Print as JSON
     #[arg(long)]
     json: bool,
@@ -32,11 +32,14 @@ pub(crate) struct Ring {
 
 impl Ring {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let key = self.notation.read(&self.key);
-        gramme_core::Key::new(&self.bucket, &key).map_err(|bad| Failure::usage(bad.to_string()))?;
+        let (bucket, key) = match &self.key {
+            Some(key) => (self.first.to_string_lossy().into_owned(), self.notation.read(key)),
+            None => ("default".to_owned(), self.notation.read(&self.first)),
+        };
+        gramme_core::Key::new(&bucket, &key).map_err(|bad| Failure::usage(bad.to_string()))?;
         self.nodes.clone().with_client(|client| async move {
-            let found = client.ring(&self.bucket, &key).await?;
-            if self.json { print_json(&found) } else { print_line(&text(&self.bucket, &key, &found)) }
+            let found = client.ring(&bucket, &key).await?;
+            if self.json { print_json(&found) } else { print_line(&text(&bucket, &key, &found)) }
         })
     }
 }

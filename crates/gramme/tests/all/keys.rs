@@ -58,3 +58,15 @@ fn a_value_that_other_tools_take_for_a_file_is_stored_as_it_is_and_a_remark_says
     }
     assert_eq!(told(&cluster.run(0, &["put", "b", "mail", "@ann"], b"")), "exit status: 0, \n");
 }
+
+/// `gramme ring` once took the bucket for the key if a flag or `--` followed it.
+#[test]
+fn ring_takes_a_key_as_get_does() {
+    let cluster = Local::start(1);
+    for (words, name) in
+        [("b -- -k", "b/-k"), ("b --percent %41", "b/A"), ("b -5", "b/-5"), ("-- -k", "default/-k")]
+    {
+        let words: Vec<&str> = ["ring"].into_iter().chain(words.split(' ')).collect();
+        assert!(cluster.ok(0, &words, b"").starts_with(&format!("{name} is in partition")), "{words:?}");
+    }
+}
