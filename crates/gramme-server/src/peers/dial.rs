@@ -125,7 +125,7 @@ impl Peers {
     }
 
     /// Opens a connection to a node and uses it until it ends. Returns `Ok` if the handshake succeeded.
-    async fn dial(self: &Rc<Self>, address: &str, whom: Whom) -> Result<(), MeetError> {
+    pub(super) async fn dial(self: &Rc<Self>, address: &str, whom: Whom) -> Result<(), MeetError> {
         let socket = connect(address).await?;
         prepare(&socket);
         match &self.cluster.tls {
@@ -157,13 +157,14 @@ impl Peers {
     }
 
     /// Returns whether this node still wants the connection to the node that answered: the ring may have changed during
-    /// the handshake, or a seed may be a peer that is connected already.
+    /// the handshake. The connection to a seed stays even if there is another one by now, since the seed may have sent on it
+    /// already.
     fn still_wants(&self, whom: Whom, address: &str, met: NodeId) -> bool {
         match whom {
             Whom::Node(node) => self.bells.borrow().contains_key(&node),
             Whom::Anyone => {
                 self.cluster.roster.met_at(address, met);
-                !self.links.is_connected(met)
+                true
             }
         }
     }

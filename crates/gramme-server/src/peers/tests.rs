@@ -246,3 +246,18 @@ fn peers_are_called_at_the_seeds_where_they_were_met_if_they_are_not_where_they_
         until(|| other_shard.sees(&b)).await;
     });
 }
+
+/// A node once hung up here, and lost what the seed had sent first. So a new cluster failed reads for two seconds.
+#[test]
+fn a_call_to_a_seed_stands_though_the_two_have_connected_meanwhile() {
+    run(async {
+        let (a, seed) = (host(1, &[]).await, host(4, &[]).await);
+        a.ring(&[&seed], &[]);
+        until(|| a.sees(&seed)).await;
+        tokio::select! {
+            biased;
+            _ = a.peers.dial(&seed.address, dial::Whom::Anyone) => panic!("the node has hung up"),
+            () = until(|| a.peers.cluster.roster.at_seed(&seed.address).is_some()) => {}
+        }
+    });
+}
