@@ -207,7 +207,9 @@ fn http(input: &[u8]) -> Result<Option<(Answer, usize)>, String> {
         201 | 204 => Answer::Done,
         404 => Answer::Nothing,
         code => {
-            let said = String::from_utf8_lossy(&input[begin..end.min(begin + 200)]).into_owned();
+            let problem: serde_json::Value = serde_json::from_slice(&input[begin..end]).unwrap_or_default();
+            let body = String::from_utf8_lossy(&input[begin..end.min(begin + 200)]);
+            let said = problem["detail"].as_str().unwrap_or(&body);
             Answer::Refused(format!("status {code}: {said}"))
         }
     };
