@@ -183,3 +183,16 @@ fn one_node_tells_the_past_latencies_of_all_that_answer() {
     let has_puts = |node: usize| present(node)["put"][0].is_array();
     assert_eq!((&present(1)["ms_ago"], has_puts(0), has_puts(1)), (&0.into(), false, true), "{past:#}");
 }
+
+/// The page and `gramme ring` once took a collection for a deletion.
+#[test]
+fn homes_say_that_they_hold_a_collection() {
+    let cluster = Cluster::start(&ONE);
+    for bytes in [1, 20_000] {
+        let fields = format!(r#"{{"pen": "{}"}}"#, "x".repeat(bytes));
+        cluster.ask(0, "PATCH", "/v1/kv/default/cart", &[], fields.as_bytes()).is(204);
+        let held =
+            &cluster.get(0, "/v1/ring/default/cart").is(200).json()["homes"][0]["holds"]["siblings"][0];
+        assert_eq!((&held["deleted"], &held["bytes"]), (&false.into(), &(bytes + 23).into()));
+    }
+}

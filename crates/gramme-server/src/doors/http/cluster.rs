@@ -19,6 +19,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use gramme_core::collection::elements_of;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Member, NodeId, PartitionId, Record};
@@ -291,12 +292,14 @@ pub(super) async fn ring(State(service): State<Arc<Service>>, parts: Parts) -> R
 
 fn holding_json(record: &Record, now_ms: u64) -> Value {
     let siblings = record.siblings().iter().map(|sibling| {
-        let value = sibling.live_value(now_ms);
+        let elements = elements_of(sibling).filter(|_| sibling.is_live(now_ms));
+        let bytes =
+            sibling.live_value(now_ms).map(|value| value.len() as u64).or(elements.map(|it| it.bytes()));
         json!({
             "id": sibling.dot.to_string(),
             "time": crate::keys::written_at(sibling),
-            "bytes": value.map(|value| value.len()),
-            "deleted": value.is_none(),
+            "bytes": bytes,
+            "deleted": bytes.is_none(),
         })
     });
     json!({ "etag": format!("{:016x}", record.tag()), "siblings": siblings.collect::<Vec<_>>() })

@@ -6,6 +6,8 @@ import { byId, write } from './write.js';
 
 // A person cannot read more states than this, of a key that changes all the time.
 const PAUSE_MS = 500;
+// A large value is read less often, so that an open page is no load for the node.
+const BYTES_PER_MS = 500;
 let waiting = new AbortController();
 let resume = null;
 
@@ -15,7 +17,7 @@ const say = (text) => write(byId('entry-live'), text);
 async function wait(place, seen, changed, signal) {
   let isHeard = true;
   say('Live: changes show as they come.');
-  await pause(PAUSE_MS);
+  await pause(PAUSE_MS + seen.versions.reduce((bytes, version) => bytes + version.size, 0) / BYTES_PER_MS);
   while (!signal.aborted) {
     try {
       const change = await store.change(place, seen, isHeard, signal);
