@@ -351,9 +351,10 @@ const _: () = assert!(
 pub const RESTORE_BYTES_MAX: usize = FRAME_BYTES_MAX;
 const _: () =
     assert!(ARRIVING_BYTES_MAX / 2 > RESTORE_BYTES_MAX + (1 << 20), "and so must the largest record");
-/// Returns how many milliseconds a node may take to read or write a record of this size for a restore: a second more for each MiB.
+/// Returns how many milliseconds a node may take to read or write a record of this size for a restore: five seconds, and one more for
+/// each MiB.
 pub fn restore_ms(bytes: usize) -> u64 {
-    (REQUEST_MS + 1000 * (bytes as u64 >> 20)).min(REQUEST_MS_MAX)
+    (5 * REQUEST_MS + 1000 * (bytes as u64 >> 20)).min(REQUEST_MS_MAX)
 }
 /// Bytes of the larger requests that a node works on at a time; the next ones wait for their turn.
 pub const TURN_BYTES_MAX: usize = 32 << 20;

@@ -82,7 +82,10 @@ impl Import {
         if self.parse_dump {
             return redis::parser::parse(&self.file);
         }
-        if self.format.or_else(|| Format::promised(&self.file)).is_none() && redis::dump::is_meant(&self.file)
+        let address = self.file.to_str().filter(|text| Address::is_meant(text));
+        if address.is_none()
+            && self.format.or_else(|| Format::promised(&self.file)).is_none()
+            && redis::dump::is_meant(&self.file)
         {
             return self.copy_dump();
         }
@@ -91,7 +94,7 @@ impl Import {
                 "--from names the server that made a dump, and this is no dump: leave it out",
             ));
         }
-        if let Some(address) = self.file.to_str().filter(|text| Address::is_meant(text)) {
+        if let Some(address) = address {
             return self.copy_server(address);
         }
         if self.bucket.is_empty() {

@@ -24,7 +24,7 @@ use futures_util::stream::{self, StreamExt};
 use gramme_core::backup::Rows;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::codec::decode_record;
-use gramme_core::limits::{RESTORE_BYTES_MAX, restore_ms};
+use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms};
 use gramme_core::record::Content;
 use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, counter, ring};
 use gramme_node::request::{self, Call, Get, Listed, Restore};
@@ -68,7 +68,7 @@ pub(super) async fn post(
         .collect::<Result<_, _>>()
         .map_err(|bad| Problem::bad_request(format!("the row at byte {}: {}", bad.at, bad.why)))?;
     let service = &service;
-    let all: Vec<(Key, Result<Given, Problem>)> = stream::iter(rows.into_iter().map(|row| async move {
+    let give = |row: Restore| async move {
         let key = row.key.clone();
         let given = match way {
             Way::Join => join(service, row).await,
@@ -77,10 +77,11 @@ pub(super) async fn post(
             Way::Follow => follow(service, &row, run).await,
         };
         (key, given)
-    }))
-    .buffer_unordered(AT_ONCE)
-    .collect()
-    .await;
+    };
+    // A large record keeps nodes busy for so long that the rows beside it would fail, and again in each attempt.
+    let (large, small): (Vec<Restore>, Vec<Restore>) = rows.into_iter().partition(is_large);
+    let small = stream::iter(small).map(give).buffer_unordered(AT_ONCE);
+    let all: Vec<(Key, Result<Given, Problem>)> = small.chain(stream::iter(large).then(give)).collect().await;
     let count = |wanted| all.iter().filter(|(_, given)| given.as_ref().ok() == Some(&wanted)).count();
     let (changed, kept) = (count(Given::Changed), count(Given::Kept));
     let failures = all.iter().filter(|(_, given)| given.is_err()).count();
@@ -125,7 +126,7 @@ fn way_of(query: &[(String, Vec<u8>)]) -> Result<Way, Problem> {
 
 /// Joins a row as it is. If the key cannot be read before or after the join, it counts as changed.
 async fn join(service: &Service, row: Restore) -> Result<Given, Problem> {
-    let (key, record, timeout_ms) = (row.key.clone(), decoded(&row)?, time_for(&row));
+    let (key, record, timeout_ms) = (row.key.clone(), decoded(&row).await?, time_for(&row));
     let before = glance(service, &key, timeout_ms).await.ok();
     let call = Call::new(timeout_ms, request::Request::Restore(Box::new(row)));
     match service.shards.call(call).await {
@@ -146,7 +147,7 @@ async fn join(service: &Service, row: Restore) -> Result<Given, Problem> {
 
 /// Writes the values that a row shows as new ones, if the key has none. Tombstones and expired values are not written.
 async fn write_anew(service: &Service, row: &Restore, run: RequestId) -> Result<Given, Problem> {
-    let mut record = decoded(row)?;
+    let mut record = decoded(row).await?;
     let now_ms = service.cluster.time_ms();
     counter::show(&mut record, now_ms);
     collection::show(&mut record, now_ms);
@@ -175,7 +176,7 @@ async fn write_over(
     run: RequestId,
     writes: bool,
 ) -> Result<Given, Problem> {
-    let mut record = decoded(row)?;
+    let mut record = decoded(row).await?;
     let Seen { record: found, mode, now_ms } = glance(service, &row.key, time_for(row)).await?;
     counter::show(&mut record, now_ms);
     collection::show(&mut record, now_ms);
@@ -207,7 +208,7 @@ async fn write_over(
 
 /// Makes a key what a row shows, and deletes it if the row shows nothing. A key that somebody else has written stays as it is.
 async fn follow(service: &Service, row: &Restore, run: RequestId) -> Result<Given, Problem> {
-    let (record, key) = (decoded(row)?, &row.key);
+    let (record, key) = (decoded(row).await?, &row.key);
     let mode = service.settings_of(key.bucket()).await?.mode;
     let get = Get { r: Some(Level::Quorum), ..Get::new(key.clone()) };
     let got = keys::get(service, time_for(row), get).await?;
@@ -297,7 +298,20 @@ fn time_for(row: &Restore) -> u64 {
     restore_ms(row.record.len())
 }
 
-fn decoded(row: &Restore) -> Result<Record, Problem> {
+fn is_large(row: &Restore) -> bool {
+    row.record.len() > VALUE_BYTES_DEFAULT_MAX
+}
+
+/// Decodes a large record on another thread. If the shard stood still for it, it would refuse the write that follows.
+async fn decoded(row: &Restore) -> Result<Record, Problem> {
+    if !is_large(row) {
+        return checked(row);
+    }
+    let row = row.clone();
+    tokio::task::spawn_blocking(move || checked(&row)).await.map_err(|_| Problem::overloaded())?
+}
+
+fn checked(row: &Restore) -> Result<Record, Problem> {
     let bad = |why: String| Problem::bad_request(format!("the record of {:?}: {why}", row.key));
     let record = decode_record(&row.record).map_err(|why| bad(why.to_string()))?;
     match record.siblings().iter().find(|sibling| !sibling.verifies()) {

@@ -26,20 +26,20 @@ impl Count {
 
     pub(super) fn take(&mut self, told: &Json, count: u64, deletes: bool) {
         let number = |name: &str| told[name].as_u64().unwrap_or(0);
-        if deletes {
-            self.deleted += number("changed");
-            return;
-        }
         let (changed, kept, failures) = (number("changed"), number("kept"), number("failures"));
-        self.brought += changed;
-        self.kept += kept;
-        self.same += count.saturating_sub(changed + kept + failures);
         let name =
             |row: &Json| row["key"].as_str().or(row["key_base64"].as_str()).unwrap_or_default().to_owned();
         for row in told["failed"].as_array().into_iter().flatten() {
             self.fail(format!("{:?}: {}", name(row), row["problem"]["detail"].as_str().unwrap_or_default()));
         }
         self.reasons.failed += failures.saturating_sub(told["failed"].as_array().map_or(0, Vec::len) as u64);
+        if deletes {
+            self.deleted += changed;
+            return;
+        }
+        self.brought += changed;
+        self.kept += kept;
+        self.same += count.saturating_sub(changed + kept + failures);
         for row in told["kept_keys"].as_array().into_iter().flatten().take(NAMED_MAX) {
             if self.kept_keys.len() < NAMED_MAX {
                 self.kept_keys.insert(name(row), row.clone());
@@ -85,3 +85,17 @@ impl Count {
 
 /// How many keys are named that stayed as they are.
 const NAMED_MAX: usize = 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_could_not_be_deleted_is_named() {
+        let mut count = Count::default();
+        let failed = json!([{ "key": "old", "problem": { "detail": "too few nodes answered" } }]);
+        count.take(&json!({ "changed": 2, "kept": 5, "failures": 1, "failed": failed }), 8, true);
+        assert_eq!((count.deleted, count.kept, count.reasons.failed), (2, 0, 1));
+        assert_eq!(count.reasons.first, ["\"old\": too few nodes answered"]);
+    }
+}

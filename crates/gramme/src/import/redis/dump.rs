@@ -26,7 +26,8 @@ use tokio::process::{Child, Command};
 
 /// Returns whether a file is meant as a dump, by its name or its first bytes.
 pub(crate) fn is_meant(file: &Path) -> bool {
-    file.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb"))
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    name.split('.').skip(1).any(|end| end.eq_ignore_ascii_case("rdb"))
         || file.is_file()
             && head_of(file).is_ok_and(|head| head.starts_with(REDIS) || head.starts_with(VALKEY))
 }
