@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures what a write to a large collection costs the servers, beside a SET of a value of the same size.
 
-    scripts/large-collections.py [--elements 100000] [--writes 2000] [--rounds 5]
+    scripts/large-collections.py [--elements 100000] [--writes 2000] [--rounds 5] [--nodes 3]
 
-Starts three local nodes, fills one collection of each type, and then sends single writes to all nodes in turn. It prints the
+Starts local nodes, fills one collection of each type, and then sends single writes to all nodes in turn. It prints the
 processor time of the nodes for each write as a multiple of that of a SET: medians of the rounds. GRAMME names the program
 (target/release/gramme).
 """
@@ -75,6 +75,7 @@ def main():
     args.add_argument("--elements", type=int, default=100_000)
     args.add_argument("--writes", type=int, default=2000)
     args.add_argument("--rounds", type=int, default=5)
+    args.add_argument("--nodes", type=int, default=3)
     args = args.parse_args()
     any_member = lambda: member(random.randrange(args.elements))
     writes = {
@@ -95,7 +96,7 @@ def main():
         "ZRANK": lambda c: c.ask("ZRANK", "zset", any_member()),
         "LRANGE 0 9": lambda c: c.ask("LRANGE", "list", 0, 9),
     }
-    with Local() as cluster:
+    with Local(args.nodes) as cluster:
         clients = [Client(port) for port in cluster.redis]
         known = {name for name in {**writes, **reads} if clients[0].ask("COMMAND", "INFO", name.split()[0])[0]}
         pids = processes(cluster.running.pid)

@@ -21,7 +21,8 @@ def program():
 
 
 class Local:
-    def __init__(self):
+    def __init__(self, size=3):
+        self.size = size
         self.place = tempfile.TemporaryDirectory(prefix="gramme-")
         self.directory = pathlib.Path(self.place.name)
         self.gramme = program()
@@ -29,7 +30,7 @@ class Local:
     def __enter__(self):
         for _ in range(5):  # another process may take a port first
             port = str(random.randrange(21100, 21900, 50))
-            command = [self.gramme, "dev", "--json", "--port", port]
+            command = [self.gramme, "dev", "--json", "--port", port, "--nodes", str(self.size)]
             self.running = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
             ready = self.running.stdout.readline()
             if ready:

@@ -18,7 +18,8 @@ mod sorted;
 pub use elements::{Elements, Version, Versions};
 
 use crate::codec::BadBytes;
-use crate::counter::{Expiry, NoSum};
+use crate::counter::{self, Expiry, NoSum};
+use crate::id::Dot;
 use crate::record::{Content, Record, Sibling};
 use alloc::borrow::Cow;
 use alloc::sync::Arc;
@@ -242,6 +243,23 @@ pub fn write(
     sibling.live_until(whole.expiry);
     whole.seen.keep_in(sibling);
     Ok(true)
+}
+
+/// Returns the sibling with this dot that says alone what the siblings of a collection say together. It has the stamp of the last one,
+/// so it wins and loses against the same writes. `None` if there is only one, or if a plain value or a number is among them that counts.
+pub fn united(record: &Record, dot: Dot) -> Option<Sibling> {
+    let last = record.last_written().filter(|last| !matches!(last.content, Content::Value(_)))?;
+    if record.siblings().len() < 2 || !has_seen(record) || counter::has_runs(record) {
+        return None;
+    }
+    // Readers see by their own clocks whether it has expired.
+    let Whole { elements, mut seen, expiry, .. } = Whole::of(record, 0);
+    let mut sibling = Sibling { dot, ..last.clone() };
+    sibling.set_content(content_of(elements.map(Cow::into_owned)));
+    sibling.live_until(expiry);
+    seen.write_after(dot);
+    seen.keep_in(&mut sibling);
+    Some(sibling)
 }
 
 fn content_of(elements: Option<Arc<Elements>>) -> Content {

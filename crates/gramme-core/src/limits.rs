@@ -21,6 +21,10 @@ pub const COLLECTION_STATES_KEPT: usize = 64;
 /// Memory that large collections take in each shard, if its cache is not larger. Beyond this limit, a shard drops those that were
 /// used least lately, and reads them from the disk again. A single one may take more.
 pub const COLLECTION_STATES_BYTES_MIN: u64 = 64 << 20;
+/// Collections that are in use may take so many times that memory.
+pub const COLLECTIONS_IN_USE_TIMES: u64 = 4;
+/// A collection is in use for at least so many milliseconds after a request.
+pub const COLLECTION_IDLE_MS: u64 = 60_000;
 /// Siblings of the largest size that one record can have: one for each side of a cut.
 pub const COLLECTION_SIBLINGS_MAX: usize = 3;
 /// Bytes of a content type.

@@ -77,7 +77,9 @@ pub(crate) async fn put_somewhere(
         }
         // The last candidate may take until the deadline.
         let is_last = asked + 1 == ATTEMPTS_MAX || !put.is_repeatable();
-        let patience = if is_last { deadline } else { node.0.env.now() + PATIENCE };
+        let now = node.0.env.now();
+        let patience =
+            if is_last { deadline } else { now + work_of(&put).min(deadline.since(now) / 2).max(PATIENCE) };
         match attempt(node, partition, candidate, &put, patience.min(deadline)).await {
             Attempt::Answered(Err(failure)) if worth_another(&failure) => {
                 reason = failure.reason;
@@ -114,6 +116,12 @@ pub(crate) async fn put_somewhere(
     }
     let failure = Failure { outcome, explain: explain.take(), needed: 1, ..Failure::not_applied(reason) };
     (Err(failure), Rest::nothing())
+}
+
+/// Returns how long a coordinator may be busy with the elements of a put, and silent meanwhile. If a second one took the put too, the
+/// collection would have each element twice.
+fn work_of(put: &Put) -> Duration {
+    Duration::from_micros(put.edits.as_ref().map_or(0, |edits| edits.list.len() as u64 * ELEMENT_US))
 }
 
 /// Corrects the reason if a coordinator refused a put because of the key's siblings. The coordinator reports only their
@@ -196,7 +204,7 @@ async fn attempt(node: &Node, partition: PartitionId, to: NodeId, put: &Put, pat
         node.live().homes(partition).iter().for_each(|&home| node.ping_if_quiet(home));
         node.ping_if_quiet(to);
         // Of two coordinators at the same time, both may find that a condition holds.
-        gather.heed_silence(put.is_repeatable() && put.expect.is_none());
+        gather.heed_silence(put.is_repeatable() && put.expect.is_none() && work_of(put) < PATIENCE);
     }
     match gather.next(patience).await {
         Step::Answer(_, Answer::Said(PeerReply::Forward { result })) => {
@@ -227,3 +235,5 @@ fn hands_on(failure: &Failure) -> bool {
 const ATTEMPTS_MAX: usize = 2;
 /// How long the first candidate may take: twice as long as a home waits for a silent replica before it asks a fallback.
 const PATIENCE: Duration = Duration::from_millis(2 * FALLBACK_AFTER_MS_MAX);
+/// How many microseconds a slow cluster takes to store one element of a collection.
+const ELEMENT_US: u64 = 30;

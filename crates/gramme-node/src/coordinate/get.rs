@@ -6,6 +6,8 @@
 //! needs a home's answer: a fallback may still have what all homes have removed. A read without a
 //! `min` context may be answered by fallbacks alone, and then shows only what their hints have.
 
+mod large;
+
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::plain::Left;
@@ -85,6 +87,9 @@ struct Reading {
     /// States of a large collection that other homes have told, and whether they are later than this node's own.
     known: Vec<Rc<StoredRecord>>,
     is_behind: bool,
+    is_home: bool,
+    /// If this node is no home: the states since which it has asked homes for changes.
+    bases: Vec<(NodeId, Rc<StoredRecord>)>,
     merged: Record,
     /// Whether a home lacks a value that it must have seen; see [`reclaim::Filled`].
     conflicts: bool,
@@ -120,6 +125,7 @@ impl Reading {
         gather.heed_silence(true);
         let deadline = gather.deadline();
         let row = rows::key_row(partition, KIND_DATA, &get.key);
+        let is_home = node.home(partition).is_some();
         Ok(Reading {
             not_asked: readers(node, partition),
             gather,
@@ -131,10 +137,12 @@ impl Reading {
             partition,
             mode: settings.mode,
             min: get.min,
-            have: node.0.store.state_at_hand(&row).unwrap_or_default(),
+            have: node.0.store.state_at_hand(&row).filter(|_| is_home).unwrap_or_default(),
             row,
             known: Vec::new(),
             is_behind: false,
+            is_home,
+            bases: Vec::new(),
             merged: Record::new(),
             conflicts: false,
             answered: Vec::new(),
@@ -234,7 +242,7 @@ impl Reading {
         let Some(next) = self.not_asked.pop_front() else { return false };
         self.expect(next, self.node.0.env.now());
         self.asked_peers += usize::from(next != self.node.id());
-        self.ask(next, next == self.node.id() || is_summary(&self.have));
+        self.ask(next, next == self.node.id() || self.has_elements());
         true
     }
 
@@ -307,16 +315,9 @@ impl Reading {
                 self.take_record(from, complete, record, frontier)
             }
             Answer::Said(PeerReply::Changed { record, changes, frontier }) => {
-                let rebuild = |have| self.node.0.store.rebuilt(&self.row, &record, have, &changes);
-                match mark_of(&self.have).and_then(rebuild) {
-                    Some(rebuilt) => {
-                        self.is_behind = true;
-                        self.known.push(Rc::new(rebuilt));
-                        self.take_record(from, true, Some(record), frontier);
-                    }
-                    None => self.ask(from, false),
-                }
+                self.take_changes(from, record, &changes, frontier)
             }
+            Answer::Said(PeerReply::Same) if !self.bases.is_empty() => self.ask(from, true),
             Answer::Said(PeerReply::Same) if !self.have.is_empty() => {
                 self.take_record(from, true, Some(self.have.clone()), Frontier::none());
             }
@@ -331,13 +332,13 @@ impl Reading {
     fn take_record(&mut self, from: NodeId, complete: bool, encoded: Option<Bytes>, frontier: Frontier) {
         let encoded = encoded.unwrap_or_default();
         let state = mark_of(&encoded).filter(|_| is_summary(&encoded));
-        let told = self.known.iter().find(|stored| stored.encoded == encoded).cloned();
-        let known = told.or_else(|| self.node.0.store.state(&self.row, state?));
+        let known = state.and_then(|_| self.completed(&encoded));
         if state.is_some() && known.is_none() {
-            // This node does not know the replica's state of a large collection.
-            return self.ask(from, false);
+            return self.ask_for_elements(from);
         }
-        let is_former = state.is_some_and(|state| self.node.0.store.is_former_state(&self.row, state));
+        // Only a home knows in which order the states came.
+        let is_former =
+            state.is_some_and(|state| !self.is_home || self.node.0.store.is_former_state(&self.row, state));
         // Nearly always all homes answer the same bytes.
         let same = self.answered.iter().find(|held| held.encoded == encoded);
         let record = match (same, known) {
@@ -349,6 +350,9 @@ impl Reading {
             },
         };
         let home = self.live.reads().is_home(self.partition, from);
+        if home && same.is_none() {
+            self.keep_for_later(&record);
+        }
         self.explain.line(|| {
             let kind = if home { "home" } else { "fallback" };
             format!("{} ({kind}) holds {}", self.node.name_of(from), describe(&record, complete))
@@ -495,7 +499,7 @@ struct Answered {
     home: bool,
     /// The record as it came; empty if the replica has none.
     encoded: Bytes,
-    /// Whether this node knows a later state of the collection.
+    /// Whether this node may know a later state of the collection.
     is_former: bool,
     record: Rc<Record>,
     frontier: Frontier,

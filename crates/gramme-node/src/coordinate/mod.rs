@@ -25,7 +25,7 @@ pub(crate) use copy::copy;
 pub(crate) use list::list;
 pub(crate) use locate::locate;
 pub(crate) use plain::{answered, get, lost, put as plain_put, watch_for_ever};
-pub(crate) use put::{Rest, bury, put_here};
+pub(crate) use put::{Rest, bury, put_here, unite};
 pub(crate) use restore::restore;
 pub(crate) use watch::{watch, watch_here};
 

@@ -144,19 +144,34 @@ impl OwnCopy {
     }
 }
 
-/// Replaces the expired values of a key with a tombstone; `false` if nothing has expired. This home coordinates the
-/// write like a client's put, with the W of the key's bucket.
+/// Replaces the expired values of a key with a tombstone; `false` if nothing has expired.
 pub(crate) async fn bury(node: &Node, key: &Key, now_ms: u64, deadline: Mono) -> Result<bool, Failure> {
+    let began = Came::from_here(node.0.env.now());
+    let may = || in_time(node, began, deadline);
+    own_write(node, key, deadline, async |replica, request| replica.bury(key, now_ms, request, may).await)
+        .await
+}
+
+/// Replaces the siblings of a collection with one; `false` if there is nothing to unite.
+pub(crate) async fn unite(node: &Node, key: &Key, deadline: Mono) -> Result<bool, Failure> {
+    own_write(node, key, deadline, async |replica, request| replica.unite(key, request).await).await
+}
+
+/// Coordinates a write of this home like a client's put, with the W of the key's bucket. `false` if `mint` writes nothing.
+async fn own_write(
+    node: &Node,
+    key: &Key,
+    deadline: Mono,
+    mint: impl AsyncFnOnce(&Replica, RequestId) -> Result<Option<Minted>, Reason>,
+) -> Result<bool, Failure> {
     let refuse = Failure::not_applied;
     let partition = node.partition_of(key);
     let Some(replica) = node.home(partition) else { return Err(refuse(Reason::Unsuitable)) };
     let invalid = |e: gramme_core::bucket::LevelTooHigh| refuse(Reason::Invalid(format!("w: {e}")));
     let need = node.settings(key.bucket()).w.resolve(node.layout().n()).map_err(invalid)?;
     let request = u128::from(node.0.env.random()) << 64 | u128::from(node.0.env.random());
-    let began = Came::from_here(node.0.env.now());
-    let burying = replica.bury(key, now_ms, RequestId(request), || in_time(node, began, deadline));
-    let buried = within(node, deadline, burying).await.unwrap_or(Err(Reason::TooLate)).map_err(refuse)?;
-    let Some(minted) = buried else { return Ok(false) };
+    let minted = within(node, deadline, mint(&replica, RequestId(request))).await;
+    let Some(minted) = minted.unwrap_or(Err(Reason::TooLate)).map_err(refuse)? else { return Ok(false) };
     let explain = Explain::new(node, false);
     let need = Need { nodes: need, homes: 0 };
     let mut writing = Writing::start(node, key.clone(), partition, minted, need, false, deadline, explain);

@@ -7,6 +7,7 @@
 //! mend      a home overwrites rows that it cannot read with what the other nodes hold
 //! reclaim   a home removes tombstones and expired values that every home has seen
 //! expiry    a home replaces expired values that cannot be removed by tombstones
+//! unite     a home replaces the siblings of a large collection with one
 //! closing   homes close the holes that crashes leave, which keep tombstones from being removed
 //! ```
 
@@ -17,3 +18,4 @@ pub(crate) mod handoff;
 pub(crate) mod mend;
 pub(crate) mod reclaim;
 pub(crate) mod trees;
+pub(crate) mod unite;

@@ -23,19 +23,25 @@ use crate::replica::{Look, Replica};
 use crate::shard::Node;
 use crate::store::Pages;
 use crate::store::rows::{self, KIND_DATA, KIND_DUE};
-use gramme_core::limits::{RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, ROW_COST_BYTES};
+use gramme_core::limits::{
+    COLLECTION_IDLE_MS, RECLAIM_MS, RECLAIM_QUIET_ROUNDS, RECLAIM_SLICE_BYTES, ROW_COST_BYTES,
+};
 use gramme_core::reclaim::{furthest, stable};
 use gramme_core::{Frontier, NodeId, PartitionId};
 use gramme_storage::EngineError;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// Removes what is deleted or has expired, for as long as the shard lives.
+/// Removes what is deleted or has expired, for as long as the shard lives. Large collections are tidied in the same rounds.
 pub(crate) async fn for_ever(node: Node) {
     let mut round = 0;
     loop {
         node.rest(RECLAIM_MS).await;
         round += 1;
+        super::unite::round(&node).await;
+        if round % (COLLECTION_IDLE_MS / RECLAIM_MS) as u32 == 0 {
+            node.0.store.age_collections();
+        }
         for (partition, replica) in node.homes() {
             // If the store refuses a change, the next round tries again. The store reports the cause itself.
             let _ = pass(&node, partition, &replica, round % RECLAIM_QUIET_ROUNDS == 0).await;

@@ -36,6 +36,7 @@ mod refill;
 mod seen;
 mod take_over;
 mod trees;
+mod unite;
 mod watched;
 
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};

@@ -233,7 +233,7 @@ impl Replica {
     }
 
     /// Adds the record with the new write to the batch being filled, and marks the write's dot as used.
-    fn mint(
+    pub(super) fn mint(
         &self,
         row: Bytes,
         local: &StoredRecord,
@@ -316,13 +316,15 @@ impl Replica {
 /// Refuses an element that is larger than a value may be, and a collection that has grown too large.
 fn check_size(put: &Put, sibling: &Sibling, settings: &BucketSettings) -> Result<(), Reason> {
     let edits = put.edits.iter().flat_map(|edits| &edits.list);
+    // The siblings of a collection may be too large together. Then clients must be able to remove elements.
+    let only_removes = edits.clone().all(|edit| edit.to == To::Gone);
     let largest =
         edits.map(|edit| if let To::Value(value) = &edit.to { value.len() as u64 } else { 0 }).max();
     if let Some(bytes) = largest.filter(|&bytes| bytes > settings.value_bytes_max) {
         return Err(Reason::ValueTooLarge { bytes, max: settings.value_bytes_max });
     }
     match &sibling.content {
-        Content::Elements(elements) if elements.bytes() > COLLECTION_BYTES_MAX => {
+        Content::Elements(elements) if !only_removes && elements.bytes() > COLLECTION_BYTES_MAX => {
             Err(Reason::Invalid(format!(
                 "a collection may have {COLLECTION_BYTES_MAX} bytes, names and values together: remove some elements"
             )))

@@ -2,12 +2,18 @@
 //! changed their records, or when a scan read them. This costs a write nothing, since few records have several values.
 
 use bytes::Bytes;
+use gramme_core::collection::elements_of;
+use gramme_core::limits::COLLECTION_ROW_BYTES_MAX;
 use gramme_core::{Content, Record};
 use std::collections::BTreeMap;
 
-/// Rows whose records have several values, each with the number of values.
 #[derive(Debug, Default)]
-pub(crate) struct Conflicts(BTreeMap<Bytes, usize>);
+pub(crate) struct Conflicts {
+    /// Rows whose records have several values, each with the number of values.
+    values: BTreeMap<Bytes, usize>,
+    /// Rows in which a large collection has siblings, each with the rounds of [`crate::heal::unite`] since then.
+    divided: BTreeMap<Bytes, usize>,
+}
 
 impl Conflicts {
     /// Notes how many values the record of a row has now.
@@ -15,16 +21,40 @@ impl Conflicts {
         let is_value = |content: &Content| matches!(content, Content::Value(_));
         let values = record.siblings().iter().filter(|sibling| is_value(&sibling.content)).count();
         if values < 2 {
-            self.0.remove(row);
-        } else if self.0.len() < CONFLICTS_MAX || self.0.contains_key(row) {
+            self.values.remove(row);
+        } else if self.values.len() < CONFLICTS_MAX || self.values.contains_key(row) {
             // The row may be part of a larger buffer.
-            self.0.insert(Bytes::copy_from_slice(row), values);
+            self.values.insert(Bytes::copy_from_slice(row), values);
         }
+        if !self.note_divided(row, record) {
+            self.leave_divided(row);
+        }
+    }
+
+    /// Notes a row if its record has a large collection and other siblings. Returns whether it has.
+    pub(crate) fn note_divided(&mut self, row: &Bytes, record: &Record) -> bool {
+        let is_large = |sibling| elements_of(sibling).is_some_and(|it| it.bytes() > COLLECTION_ROW_BYTES_MAX);
+        let is_divided = record.siblings().len() > 1 && record.siblings().iter().any(is_large);
+        if is_divided && self.divided.len() < CONFLICTS_MAX {
+            self.divided.entry(Bytes::copy_from_slice(row)).or_default();
+        }
+        is_divided
+    }
+
+    /// Counts a round, and returns the large collections with siblings, each with its rounds so far.
+    pub(crate) fn next_round(&mut self) -> BTreeMap<Bytes, usize> {
+        self.divided.values_mut().for_each(|rounds| *rounds += 1);
+        self.divided.clone()
+    }
+
+    /// Notes that a row has nothing to unite.
+    pub(crate) fn leave_divided(&mut self, row: &Bytes) {
+        self.divided.remove(row);
     }
 
     /// Returns the rows, each with the number of values.
     pub(crate) fn rows(&self) -> impl Iterator<Item = (&Bytes, usize)> {
-        self.0.iter().map(|(row, values)| (row, *values))
+        self.values.iter().map(|(row, values)| (row, *values))
     }
 }
 

@@ -5,6 +5,7 @@
 //! The mark of a record with a summary names one state of the collection. Nodes tell each other such marks, and send all
 //! elements only to a node that does not know the state.
 
+mod borrowed;
 mod busy;
 
 use super::cache::ByRow;
@@ -18,7 +19,9 @@ use foldhash::fast::FixedState;
 use gramme_core::Record;
 use gramme_core::codec::{Mark, decode_record, mark_of};
 use gramme_core::collection::{Elements, elements_of};
-use gramme_core::limits::{COLLECTION_STATES_BYTES_MIN, COLLECTION_STATES_KEPT, LOOKS_MAX, REQUEST_MS};
+use gramme_core::limits::{
+    COLLECTION_STATES_BYTES_MIN, COLLECTION_STATES_KEPT, COLLECTIONS_IN_USE_TIMES, LOOKS_MAX, REQUEST_MS,
+};
 use gramme_storage::EngineError;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -31,6 +34,8 @@ pub(super) struct Large {
     /// The rows in the order in which they were used last.
     used: BTreeMap<u64, Bytes>,
     uses: u64,
+    /// The count of uses at the last two calls of [`Large::age`]. A row that was not used since the earlier one is idle.
+    aged: [u64; 2],
     bytes: u64,
     bytes_max: u64,
 }
@@ -39,6 +44,8 @@ pub(super) struct Large {
 struct States {
     /// The latest state comes last.
     all: VecDeque<(Mark, Rc<StoredRecord>)>,
+    /// States that were just sent whole, with the time. By when a reader has decoded one, it may no longer be among the latest.
+    sent: VecDeque<(Mono, (Mark, Rc<StoredRecord>))>,
     bytes: u64,
     used: u64,
     /// When the collection was last changed here, if it was since these states came into memory.
@@ -72,7 +79,22 @@ impl Large {
             states.all.pop_front();
         }
         self.bytes = self.bytes + bytes - before;
-        while self.bytes > self.bytes_max && self.rows.len() > 1 {
+        self.trim();
+    }
+
+    fn age(&mut self) {
+        self.aged = [self.aged[1], self.uses];
+        self.trim();
+    }
+
+    /// Drops the collections that were used least lately. Those in use may take more memory: if they pushed each other out, every
+    /// command would read a whole collection from the disk.
+    fn trim(&mut self) {
+        while let Some((&used, _)) = self.used.first_key_value().filter(|_| self.rows.len() > 1) {
+            let times = if used > self.aged[0] { COLLECTIONS_IN_USE_TIMES } else { 1 };
+            if self.bytes <= times * self.bytes_max {
+                return;
+            }
             let Some((_, oldest)) = self.used.pop_first() else { return };
             self.bytes -= self.rows.remove(&oldest).map_or(0, |states| states.bytes);
         }
@@ -82,6 +104,7 @@ impl Large {
         if let Some(states) = self.rows.get_mut(row) {
             states.pace.count(now);
             states.changed_at = Some(now);
+            states.sent.retain(|(at, _)| now.since(*at) < SENT_KEPT);
         }
     }
 
@@ -110,9 +133,20 @@ impl Large {
     }
 
     fn find(&mut self, row: &Bytes, mark: Mark) -> Option<Rc<StoredRecord>> {
-        let is_known = self.rows.get(row)?.all.iter().any(|(known, _)| *known == mark);
-        let states = is_known.then(|| self.use_row(row))?;
-        states.all.iter().rev().find(|(known, _)| *known == mark).map(|(_, stored)| stored.clone())
+        let states = self.rows.get(row)?;
+        let mut known = states.all.iter().rev().chain(states.sent.iter().map(|(_, state)| state));
+        let stored = known.find(|(known, _)| *known == mark)?.1.clone();
+        self.use_row(row);
+        Some(stored)
+    }
+
+    /// Like [`Large::find`], for a state that goes to another node whole.
+    fn find_to_send(&mut self, row: &Bytes, mark: Mark, now: Mono) -> Option<Rc<StoredRecord>> {
+        let stored = self.find(row, mark)?;
+        let sent = &mut self.rows.get_mut(row)?.sent;
+        sent.truncate(COLLECTION_STATES_KEPT - 1);
+        sent.push_front((now, (mark, stored.clone())));
+        Some(stored)
     }
 }
 
@@ -122,6 +156,13 @@ fn memory_of(elements: &Elements) -> u64 {
 }
 
 impl Store {
+    /// Lets large collections leave the memory that nobody has used since the last call.
+    pub(crate) fn age_collections(&self) {
+        let mut state = self.state.borrow_mut();
+        state.large.age();
+        state.borrowed.age();
+    }
+
     /// Returns a state of a large collection, if it is one of the latest.
     pub(crate) fn state(&self, row: &Bytes, mark: Mark) -> Option<Rc<StoredRecord>> {
         self.state.borrow_mut().large.find(row, mark)
@@ -135,7 +176,8 @@ impl Store {
     /// Whether a large collection has changed here so lately that the change, or the next one, may be on its way to other nodes.
     pub(crate) fn is_changing(&self, row: &Bytes) -> bool {
         let state = self.state.borrow();
-        let changed_at = state.large.rows.get(row).and_then(|states| states.changed_at);
+        let states = state.large.rows.get(row).or_else(|| state.borrowed.rows.get(row));
+        let changed_at = states.and_then(|states| states.changed_at);
         changed_at.is_some_and(|at| self.env.now().since(at) < Duration::from_millis(REQUEST_MS))
     }
 
@@ -178,21 +220,7 @@ impl Store {
         if !self.knows_states(row) {
             self.latest(row).await.ok()?;
         }
-        self.rebuilt(row, encoded, after, changes)
-    }
-
-    /// Like [`Store::changed`], but does not look on the disk.
-    pub(crate) fn rebuilt(
-        &self,
-        row: &Bytes,
-        encoded: &Bytes,
-        after: Mark,
-        changes: &Bytes,
-    ) -> Option<StoredRecord> {
-        let before = self.state(row, after)?;
-        let record = decode_record(encoded).ok()?;
-        let elements = summary_in(&record)?.after(before.large_collection()?, changes).ok()?;
-        Some(StoredRecord::new(&record.with_elements(elements)))
+        rebuilt(&*self.state(row, after)?, encoded, changes)
     }
 
     /// Returns a record's bytes for another node, with all elements of a collection. `encoded` is what its row has. If the row
@@ -201,7 +229,8 @@ impl Store {
         if !is_summary(&encoded) {
             return Ok(encoded);
         }
-        match mark_of(&encoded).and_then(|mark| self.state(row, mark)) {
+        let find = |mark| self.state.borrow_mut().large.find_to_send(row, mark, self.env.now());
+        match mark_of(&encoded).and_then(find) {
             Some(stored) => Ok(stored.whole()),
             None => Ok(self.durable(row).await?.whole()),
         }
@@ -215,6 +244,8 @@ impl Store {
         stored: StoredRecord,
     ) -> Result<Option<Rc<StoredRecord>>, EngineError> {
         let Some(summary) = summary_in(stored.record()) else { return Ok(Some(Rc::new(stored))) };
+        // Of many requests for a collection that is not in memory, one reads it.
+        let _alone = if summary.len() > PAGE_ROWS { Some(self.loading.lock().await) } else { None };
         if let Some(known) = mark_of(&stored.encoded).and_then(|mark| self.state(row, mark)) {
             return Ok(Some(known));
         }
@@ -231,7 +262,7 @@ impl Store {
     }
 
     async fn rows_of_elements(&self, row: &Bytes) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
-        let mut pages = Pages::of(element_row(row, &[]), 4096, 1 << 20);
+        let mut pages = Pages::of(element_row(row, &[]), PAGE_ROWS, 1 << 20);
         let mut all = Vec::new();
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
             all.extend(page.rows);
@@ -246,6 +277,13 @@ impl Store {
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
         Ok(self.rows_of_elements(row).await?.into_iter().map(|(row, _)| (row, None)).collect())
     }
+}
+
+/// Makes a record of its summary, the record on which it is built, and the changes since then. `None` if they do not add up.
+pub(crate) fn rebuilt(before: &StoredRecord, encoded: &Bytes, changes: &Bytes) -> Option<StoredRecord> {
+    let record = decode_record(encoded).ok()?;
+    let elements = summary_in(&record)?.after(before.large_collection()?, changes).ok()?;
+    Some(StoredRecord::new(&record.with_elements(elements)))
 }
 
 fn summary_in(record: &Record) -> Option<&Elements> {
@@ -286,3 +324,28 @@ pub(crate) fn changed_elements(row: &Bytes, before: &Record, after: &Record) -> 
 
 /// How often a record and its elements are read if they change meanwhile.
 pub(super) const READS_MAX: usize = 4 * LOOKS_MAX;
+/// How long a home can tell what has changed since a state that it has sent whole.
+const SENT_KEPT: Duration = Duration::from_secs(5);
+/// How many elements the engine reads at a time.
+const PAGE_ROWS: usize = 4096;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn collections_in_use_do_not_push_each_other_out() {
+        let mut large = Large::new(1, 0);
+        let row = |n: u8| Bytes::from(vec![n]);
+        for n in 0..6 {
+            large.use_row(&row(n)).bytes = COLLECTION_STATES_BYTES_MIN;
+            large.bytes += COLLECTION_STATES_BYTES_MIN;
+            large.trim();
+        }
+        assert_eq!(large.rows.len() as u64, COLLECTIONS_IN_USE_TIMES);
+        large.age();
+        [3, 4].into_iter().for_each(|n| _ = large.use_row(&row(n)));
+        large.age();
+        assert_eq!(large.used.into_values().collect::<Vec<_>>(), [row(3), row(4)]);
+    }
+}

@@ -73,6 +73,8 @@ pub(crate) struct Store {
     recent: RefCell<Recent>,
     conflicts: RefCell<Conflicts>,
     watched: RefCell<Watched>,
+    /// Held while the elements of a large collection are read from the engine.
+    loading: tokio::sync::Mutex<()>,
 }
 
 /// A function that is called once a batch is durable, or with the error that keeps the batch from becoming durable.
@@ -107,6 +109,8 @@ struct State {
     filling_since: Mono,
     cache: Cache,
     large: Large,
+    /// The same for collections of which this node is no home.
+    borrowed: Large,
     locks: ByRow<VecDeque<oneshot::Sender<RowLock>>>,
     broken: Option<EngineError>,
     /// Whether the disk has refused a batch. If so, the batch with the number `durable + 1` and all later ones wait.
@@ -131,6 +135,7 @@ impl Store {
             overlay: ByRow::with_hasher(FixedState::with_seed(seed)),
             cache: Cache::new(cache_bytes, seed),
             large: Large::new(seed, cache_bytes),
+            borrowed: Large::new(seed, cache_bytes),
             locks: ByRow::with_hasher(FixedState::with_seed(seed)),
             ..State::default()
         };
@@ -146,6 +151,7 @@ impl Store {
             recent: RefCell::default(),
             conflicts: RefCell::default(),
             watched: RefCell::default(),
+            loading: tokio::sync::Mutex::default(),
         })
     }
 
@@ -452,7 +458,10 @@ impl Store {
         } else {
             decode_record(&bytes).map(|record| StoredRecord::decoded(record, bytes.clone(), Vec::new()))
         };
-        decoded.map_err(|bad| self.undecodable(row, &bytes, bad))
+        let stored = decoded.map_err(|bad| self.undecodable(row, &bytes, bad))?;
+        // The siblings may have met before this process started.
+        self.conflicts().note_divided(row, stored.record());
+        Ok(stored)
     }
 
     fn undecodable(&self, row: &Bytes, bytes: &Bytes, bad: BadBytes) -> EngineError {

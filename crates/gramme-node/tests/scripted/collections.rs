@@ -2,10 +2,11 @@
 
 use crate::world::*;
 use bytes::Bytes;
+use gramme_core::codec::{decode_record, encode_record};
 use gramme_core::collection::{Edit, Edits, Kind, To, elements_of};
 use gramme_core::{Content, Key, Record, RequestId};
 use gramme_node::DataState;
-use gramme_node::request::{Get, Request, Response};
+use gramme_node::request::{Get, Request, Response, Restore};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT};
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::{Body, PeerReply, PeerRequest, Put};
@@ -195,4 +196,119 @@ fn administrators_hear_of_a_large_collection_that_changes_often_from_one_home() 
     assert_eq!(second.node.status().busy, busy, "until it is down");
     first.pass_ms(120_000);
     assert_eq!(first.node.status().busy, []);
+}
+
+/// Reads the hash at a node, while one home answers for all. Returns the fields, and the bytes of all answers.
+fn read_from(story: &Story, home: &Story) -> (BTreeMap<String, String>, usize) {
+    let (got, mut bytes) = (story.asks(Request::Get(Get::new(hash()))), 0);
+    while got.is_open() {
+        let asked = story.heard();
+        assert!(!asked.is_empty(), "the read goes on");
+        for said in &asked {
+            let answer = bring(said, story, home);
+            bytes += match &answer {
+                PeerReply::Read { record, .. } => record.as_ref().map_or(0, Bytes::len),
+                PeerReply::Changed { record, changes, .. } => record.len() + changes.len(),
+                _ => 0,
+            };
+            story.answers(said, answer);
+        }
+    }
+    (fields_of(&got.got().record), bytes)
+}
+
+/// In a cluster of more than N nodes, most commands come to a node that is no home. Each once fetched all elements.
+#[test]
+fn a_node_that_is_no_home_fetches_the_elements_once() {
+    let (home, other) = (Story::at_home(), Story::at_fallback());
+    written(&home, &[], edit(0..500, Some("old"), 1));
+    let (all, whole) = read_from(&other, &home);
+    let (again, bytes) = read_from(&other, &home);
+    assert!(all.len() == 500 && again == all && bytes < whole / 20, "{bytes} of {whole} bytes");
+
+    // More changes than a home keeps states, while the other node has just got one.
+    (2..100).for_each(|n| drop(written(&home, &[], edit(7..8, Some("new"), n))));
+    let (all, bytes) = read_from(&other, &home);
+    assert!(all["field 0007"] == "new 7" && bytes < whole / 5, "{bytes} of {whole} bytes");
+
+    (100..200).for_each(|n| drop(written(&home, &[], edit(7..8, Some("newer"), n))));
+    assert_eq!(
+        read_from(&other, &home).0["field 0007"],
+        "newer 7",
+        "also if the home has forgotten that state"
+    );
+    written(&home, &[], edit(0..500, None, 200));
+    assert_eq!(read_from(&other, &home).0.len(), 0, "what the node has kept is no answer");
+}
+
+/// Reads of the largest collections once took so long with two siblings that no write could follow them.
+#[test]
+fn homes_unite_the_siblings_of_a_large_collection_in_turn() {
+    let (first, second) = (Story::at_home(), second_home());
+    written(&first, &[&second], edit(0..500, Some("old"), 1));
+    let apart = |story: &Story, request| {
+        let Request::Put(put) = request else { panic!("a put") };
+        story.peer_says(story.list[2], 6, 900_000, PeerRequest::Forward { put });
+        story.heard().iter().for_each(|said| story.answers(said, PeerReply::Merge));
+    };
+    apart(&first, edit(0..10, None, 2));
+    apart(&second, edit(499..510, Some("new"), 3));
+    let held = |story: &Story| {
+        story.peer_says(
+            story.list[2],
+            7,
+            500_000,
+            PeerRequest::Read { key: hash(), have: None, summary: false },
+        );
+        match story.heard().into_iter().rfind(|answer| answer.correlation == 7).map(|answer| answer.body) {
+            Some(Body::Reply(PeerReply::Read { record: Some(record), .. })) => {
+                decode_record(&record).expect("a record")
+            }
+            other => panic!("it has the hash: {other:?}"),
+        }
+    };
+    let both = held(&first).join(&held(&second));
+    for story in [&first, &second] {
+        let restore = Restore { key: hash(), record: encode_record(&both) };
+        story.asks(Request::Restore(Box::new(restore)));
+        story.heard().iter().for_each(|said| story.answers(said, PeerReply::Merge));
+        story.pass_ms(5_000);
+    }
+    let united = held(&first);
+    assert_eq!((united.siblings().len(), held(&second).siblings().len()), (1, 2));
+    assert_eq!((fields_of(&united).len(), &*fields_of(&united)["field 0499"]), (500, "new 499"));
+    assert_eq!(united.last_written().map(|it| it.stamp), both.last_written().map(|it| it.stamp));
+    second.pass_ms(40_000);
+    assert_eq!(fields_of(&held(&second)), fields_of(&united), "the second home has not heard of it");
+}
+
+#[test]
+fn a_write_of_very_many_elements_gets_no_second_coordinator_while_the_first_works() {
+    let story = Story::at_fallback();
+    story.asks(edit(0..20_000, Some("new"), 1));
+    story.pass_ms(450);
+    let forwards = || {
+        story
+            .heard()
+            .iter()
+            .filter(|said| matches!(said.body, Body::Request(PeerRequest::Forward { .. })))
+            .count()
+    };
+    assert_eq!(forwards(), 1);
+}
+
+#[test]
+fn elements_can_be_removed_from_a_collection_that_two_sides_have_made_too_large() {
+    let (first, second) = (Story::at_home(), second_home());
+    let text = "x".repeat(1_000_000);
+    let told = written(&first, &[], edit(0..14, Some(&text), 1));
+    let is_taken = |correlation, request| {
+        let Request::Put(put) = request else { panic!("a put") };
+        second.peer_says(second.list[2], correlation, 900_000, PeerRequest::Forward { put });
+        second.heard().iter().any(|said| matches!(said.body, Body::Request(PeerRequest::Merge { .. })))
+    };
+    assert!(is_taken(2, edit(14..28, Some(&text), 2)));
+    assert_eq!(bring(&told[0], &first, &second), PeerReply::Merge);
+    assert!(!is_taken(3, edit(28..29, Some("more"), 3)));
+    assert!(is_taken(4, edit(0..1, None, 4)));
 }

@@ -1,0 +1,25 @@
+//! The write with which a home unites the siblings of a collection: see [`crate::heal::unite`].
+
+use super::Replica;
+use super::put::Minted;
+use gramme_core::{Context, Key, RequestId, Sibling, collection};
+use gramme_wire::Reason;
+
+impl Replica {
+    /// Coordinates a write that replaces all siblings of a collection and changes nothing for readers. `None` if there are no such
+    /// siblings.
+    pub(crate) async fn unite(&self, key: &Key, request: RequestId) -> Result<Option<Minted>, Reason> {
+        self.check_room()?;
+        let row = self.row(key);
+        let _lock = self.store.lock(&row).await;
+        let local = self.store.latest(&row).await.map_err(|cause| self.refusal(cause))?;
+        let local = self.rid_of_void(&row, local).await.map_err(|cause| self.refusal(cause))?;
+        let dot = self.next_dot();
+        let Some(united) = collection::united(local.record(), dot) else { return Ok(None) };
+        // An import knows its keys by the first half of the request id.
+        let request = RequestId(united.request.0 ^ request.0 >> 64);
+        let saw = Context::of(local.record(), None);
+        let record = local.record().put(&saw, Sibling { request, author: self.node, ..united });
+        self.mint(row, &local, record, Vec::new(), dot, saw).map(Some)
+    }
+}
