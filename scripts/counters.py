@@ -11,10 +11,9 @@ does the same over HTTP, also while the network is cut.
 
 import argparse
 import multiprocessing
-import socket
 import sys
 
-from local import Local
+from local import Local, Redis, Refused, Roaming, may_have_happened
 
 CLIENTS = 8
 REPORT = 50  # additions between two reports of a client
@@ -24,45 +23,18 @@ QUICK = [(30, "dev kill 1"), (60, "dev start 1")]
 ALL = [(10, "dev kill 1"), (30, "dev start 1"), (45, "dev pause 2"), (55, "dev resume 2"), (70, "dev kill 0"), (80, "dev start 0")]
 
 
-class Redis:
-    """A connection to one of the nodes. It goes to the next one when it breaks."""
-
-    def __init__(self, ports, at):
-        self.ports, self.at, self.lines = ports, at, None
-
-    def ask(self, *words):
-        """Returns the answer to a command, or None if there is none."""
-        try:
-            if self.lines is None:
-                self.socket = socket.create_connection(("127.0.0.1", self.ports[self.at % len(self.ports)]), timeout=5)
-                self.lines = self.socket.makefile("rb")
-            self.socket.sendall(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words))
-            line = self.lines.readline().strip()
-            if line[:1] == b"$":
-                line = b":" + self.lines.readline().strip()
-            if line:
-                return line
-        except ConnectionRefusedError:
-            self.at += 1
-            return b"-nobody outcome=not_applied"
-        except OSError:
-            pass
-        self.lines = None
-        self.at += 1
-        return None
-
-
 def count(ports, number, additions, reports):
     """Adds 1 until so many additions were answered, and reports how many were not."""
-    redis, answered, unsure = Redis(ports, number), 0, 0
+    redis, answered, unsure = Roaming(ports, number, timeout=5), 0, 0
     while answered < additions:
-        answer = redis.ask(b"INCR", b"hits")
-        if answer and answer[:1] == b":":
-            answered += 1
-            if answered % REPORT == 0:
-                reports.put(REPORT)
-        elif answer is None or b"not_applied" not in answer:
-            unsure += 1
+        try:
+            redis.ask("INCR", "hits")
+        except (Refused, OSError) as error:
+            unsure += may_have_happened(error)
+            continue
+        answered += 1
+        if answered % REPORT == 0:
+            reports.put(REPORT)
     reports.put((answered, unsure))
 
 
@@ -72,7 +44,7 @@ def run(cluster, additions, faults):
     clients = [multiprocessing.Process(target=count, args=each, daemon=True) for each in arguments]
     _, results, took = cluster.disturb(clients, reports, additions * CLIENTS, faults)
     answered, unsure = (sum(column) for column in zip(*results))
-    number = int(Redis(cluster.redis, 0).ask(b"GET", b"hits")[1:])
+    number = int(Redis(cluster.redis[0]).ask("GET", "hits"))
     print(f"{answered} additions were answered in {took:.0f} s, and {unsure} were not; the number is {number}")
     return answered <= number <= answered + unsure
 

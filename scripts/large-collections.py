@@ -11,37 +11,11 @@ processor time of the nodes for each write as a multiple of that of a SET: media
 import argparse
 import os
 import random
-import socket
 import statistics
-import sys
 
-from local import Local
+from local import Local, Redis
 
 JOB = b"j" * 200
-
-
-class Client:
-    """Speaks RESP 2, one command at a time."""
-
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
-        self.reader = self.socket.makefile("rb")
-
-    def ask(self, *args):
-        args = [arg if isinstance(arg, bytes) else str(arg).encode() for arg in args]
-        self.socket.sendall(b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg), arg) for arg in args))
-        return self.hear()
-
-    def hear(self):
-        line = self.reader.readline()
-        kind, rest = line[:1], line[1:-2]
-        if kind == b"-" or not line:
-            sys.exit(f"the node answers: {rest.decode()}")
-        if kind == b"$":
-            return None if rest == b"-1" else self.reader.read(int(rest) + 2)[:-2]
-        if kind == b"*":
-            return [self.hear() for _ in range(int(rest))]
-        return int(rest) if kind == b":" else rest
 
 
 def processes(parent):
@@ -97,7 +71,7 @@ def main():
         "LRANGE 0 9": lambda c: c.ask("LRANGE", "list", 0, 9),
     }
     with Local(args.nodes) as cluster:
-        clients = [Client(port) for port in cluster.redis]
+        clients = [Redis(port) for port in cluster.redis]
         known = {name for name in {**writes, **reads} if clients[0].ask("COMMAND", "INFO", name.split()[0])[0]}
         pids = processes(cluster.running.pid)
         for start in range(0, args.elements, 1000):

@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import random
+import socket
 import subprocess
 import sys
 import tempfile
@@ -18,6 +19,60 @@ def program():
         if os.access(path, os.X_OK):
             return str(pathlib.Path(path).resolve())
     sys.exit("there is no program to test: build it with cargo build, or set GRAMME to its path")
+
+
+class Refused(Exception):
+    """A node has answered a command with an error."""
+
+
+class Redis:
+    """Speaks RESP 2 with one node, one command at a time."""
+
+    def __init__(self, port, timeout=60):
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=timeout)
+        self.reader = self.socket.makefile("rb")
+
+    def ask(self, *args):
+        """Returns the answer. Raises Refused for an error, and OSError if there is no answer."""
+        args = [arg if isinstance(arg, bytes) else str(arg).encode() for arg in args]
+        self.socket.sendall(b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(arg), arg) for arg in args))
+        return self.hear()
+
+    def hear(self):
+        line = self.reader.readline()
+        kind, rest = line[:1], line[1:-2]
+        if not line:
+            raise ConnectionResetError("the node has closed the connection")
+        if kind == b"-":
+            raise Refused(rest.decode())
+        if kind == b"$":
+            return None if rest == b"-1" else self.reader.read(int(rest) + 2)[:-2]
+        if kind == b"*":
+            return [self.hear() for _ in range(int(rest))]
+        return int(rest) if kind == b":" else rest
+
+
+class Roaming:
+    """A client that goes to the next node when its own does not answer."""
+
+    def __init__(self, ports, at, timeout):
+        self.ports, self.at, self.timeout, self.redis = ports, at, timeout, None
+
+    def port(self):
+        return self.ports[self.at % len(self.ports)]
+
+    def ask(self, *args):
+        try:
+            self.redis = self.redis or Redis(self.port(), self.timeout)
+            return self.redis.ask(*args)
+        except OSError:
+            self.at, self.redis = self.at + 1, None
+            raise
+
+
+def may_have_happened(error):
+    """Returns whether a write that ended with this error may have been carried out."""
+    return not isinstance(error, ConnectionRefusedError) and "not_applied" not in str(error)
 
 
 class Local:
