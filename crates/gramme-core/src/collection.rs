@@ -9,19 +9,23 @@
 //! What was seen is never forgotten while the key exists: a fallback may have kept an old state as a hint, and would bring
 //! removed elements back. That takes some 10 bytes for each time that a home has started.
 
+mod changes;
 mod elements;
 pub mod entries;
+pub mod fetch;
 pub mod items;
+pub mod rows;
 mod seen;
 mod sorted;
 
-pub use elements::{Elements, Version, Versions};
+pub use changes::Changes;
+pub use elements::{Elements, Version, Versions, read_versions, write_versions};
 
+use crate::clock::Clock;
 use crate::codec::BadBytes;
 use crate::counter::{self, Expiry, NoSum};
 use crate::id::Dot;
 use crate::record::{Content, Record, Sibling};
-use alloc::borrow::Cow;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -121,8 +125,8 @@ pub enum Unchanged {
 struct Whole<'r> {
     /// Whether readers see a plain value, because it was written last.
     is_plain: bool,
-    /// `None` if nothing is left.
-    elements: Option<Cow<'r, Arc<Elements>>>,
+    /// The siblings, each with what it has seen. None if the collection has expired.
+    parts: Vec<(&'r Sibling, Seen)>,
     seen: Seen,
     expiry: Expiry,
 }
@@ -135,53 +139,62 @@ impl<'r> Whole<'r> {
         // Of a hash and a set, the one written last shows.
         let latest = parts.iter().filter(|(_, seen)| seen.kind.is_some());
         let kind = latest.max_by_key(|(it, _)| (it.stamp, it.dot)).and_then(|(_, seen)| seen.kind);
-        let mut whole = Whole { is_plain, elements: None, seen: Seen::default(), expiry: 0 };
-        for (sibling, seen) in &parts {
+        let mut whole = Whole { is_plain, parts, seen: Seen { kind, ..Seen::default() }, expiry: 0 };
+        for (sibling, seen) in &whole.parts {
             whole.seen.writes.join(&seen.writes);
             if seen.kind == kind && kind.is_some() {
                 let expiry = (seen.turn, sibling.expires_ms().unwrap_or(0));
                 (whole.seen.turn, whole.expiry) = expiry.max((whole.seen.turn, whole.expiry));
             }
         }
-        whole.elements = match &parts[..] {
-            [(one, _)] => elements_of(one).map(Cow::Borrowed),
-            _ => kind.map(|kind| Cow::Owned(Arc::new(together(kind, &parts)))),
-        };
-        whole.elements = whole.elements.filter(|elements| !elements.is_empty());
         if whole.expiry > 0 && whole.expiry <= now_ms {
-            (whole.elements, whole.expiry) = (None, 0);
+            (whole.parts, whole.expiry) = (Vec::new(), 0);
             whole.seen.turn += 1;
         }
-        whole.seen.kind = whole.elements.as_ref().map(|elements| elements.kind());
         whole
+    }
+
+    /// Returns the elements of all siblings of the kind that shows, without those that somebody has removed. `None` if nothing is
+    /// left.
+    fn elements(&self) -> Option<Arc<Elements>> {
+        if let [(one, _)] = &self.parts[..] {
+            return elements_of(one).cloned();
+        }
+        let kind = self.seen.kind?;
+        let (mut all, mut known) = (Elements::new(kind), Clock::new());
+        for (sibling, seen) in &self.parts {
+            let own = elements_of(sibling).map_or_else(|| Elements::new(kind), |it| it.or_none(kind));
+            all = if known.is_empty() { own } else { together((all, &known), (own, &seen.writes)) };
+            known.join(&seen.writes);
+        }
+        (!all.is_empty()).then(|| Arc::new(all))
+    }
+
+    /// Makes a new sibling say all this, with these elements.
+    fn keep_in(mut self, sibling: &mut Sibling, elements: Option<Arc<Elements>>) {
+        self.seen.kind = elements.as_ref().map(|elements| elements.kind());
+        sibling.set_content(content_of(elements));
+        sibling.live_until(self.expiry);
+        self.seen.keep_in(sibling);
     }
 }
 
-/// Returns the elements of all siblings of a kind, without those that somebody has removed.
-fn together(kind: Kind, parts: &[(&Sibling, Seen)]) -> Elements {
-    let of = |sibling| elements_of(sibling).filter(|elements| elements.kind() == kind);
-    let mut all = Elements::new(kind);
-    for (at, (sibling, _)) in parts.iter().enumerate() {
-        for (name, versions) in of(sibling).into_iter().flat_map(|elements| elements.versions()) {
-            let stays = |version: &&Version| {
-                let others = parts.iter().enumerate().filter(|(other, _)| *other != at);
-                others.map(|(_, part)| part).all(|(theirs, seen)| {
-                    let held = of(theirs).map_or(&[][..], |theirs| theirs.versions_of(name));
-                    !seen.has(version.dot) || held.iter().any(|it| it.dot == version.dot)
-                })
-            };
-            let mut left = all.versions_of(name).to_vec();
-            let known = left.len();
-            for version in versions.iter().filter(stays) {
-                if left.iter().all(|it| it.dot != version.dot) {
-                    left.push(version.clone());
-                }
-            }
-            if left.len() > known {
-                all.put(name, left);
-            }
-        }
+/// Joins two collections, each with the writes that it has seen. Looks only at the elements in which they differ.
+fn together((one, by_one): (Elements, &Clock), (other, by_other): (Elements, &Clock)) -> Elements {
+    let has = |versions: &[Version], dot: Dot| versions.iter().any(|it| it.dot == dot);
+    // What each of the two lacks to be the result. The shorter list is carried out.
+    let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
+    for (name, ones, others) in one.differences(&other) {
+        let kept = ones.iter().filter(|it| has(others, it.dot) || !by_other.covers(it.dot));
+        let new = others.iter().filter(|it| !has(ones, it.dot) && !by_one.covers(it.dot));
+        let mut left: Vec<Version> = kept.chain(new).cloned().collect();
+        left.sort_unstable_by_key(|version| (version.stamp, version.dot));
+        for_one.extend((left != ones).then(|| (name.clone(), left.clone())));
+        for_other.extend((left != others).then(|| (name.clone(), left)));
     }
+    let (mut all, changes) =
+        if for_one.len() <= for_other.len() { (one, for_one) } else { (other, for_other) };
+    changes.into_iter().for_each(|(name, versions)| all.put(&name, versions));
     all
 }
 
@@ -207,30 +220,30 @@ pub fn write(
 ) -> Result<bool, Unchanged> {
     let mut whole = Whole::of(record, now_ms);
     whole.seen.write_after(sibling.dot);
-    match change {
+    let elements = match change {
         Change::Edit { edits: &Edits { kind, clears, ref list }, first, expiry } => {
-            if clears {
-                (whole.is_plain, whole.elements) = (false, None);
-            }
-            if whole.is_plain || whole.elements.as_ref().is_some_and(|held| held.kind() != kind) {
+            if whole.is_plain && !clears {
                 return Err(Unchanged::WrongKind);
             }
-            if whole.elements.is_none() {
+            let held = if clears { None } else { whole.elements() };
+            if held.as_ref().is_some_and(|held| held.kind() != kind) {
+                return Err(Unchanged::WrongKind);
+            }
+            if held.is_none() {
                 whole.expiry = first;
             }
             if let Some(expiry) = expiry {
                 (whole.expiry, whole.seen.turn) = (expiry, whole.seen.turn + 1);
             }
-            let mut elements =
-                whole.elements.map_or_else(|| Elements::new(kind), |held| Elements::clone(&held));
+            let mut elements = held.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
             for edit in list {
                 elements.edit(edit, sibling.dot, sibling.stamp, kept).map_err(Unchanged::NoSum)?;
             }
-            whole.elements = Some(Cow::Owned(Arc::new(elements)));
-            whole.seen.kind = Some(kind);
+            Some(Arc::new(elements))
         }
         Change::Extend(expiry) if !whole.is_plain => {
             (whole.expiry, whole.seen.turn) = (expiry, whole.seen.turn + 1);
+            whole.elements()
         }
         Change::Extend(_) | Change::Replace => {
             (whole.seen.kind, whole.seen.turn) = (None, 0);
@@ -238,10 +251,8 @@ pub fn write(
             // Somebody has set the key since a client read the value whose time to live it changes. That value stays hidden.
             return Ok(!matches!(change, Change::Extend(_)));
         }
-    }
-    sibling.set_content(content_of(whole.elements.map(Cow::into_owned)));
-    sibling.live_until(whole.expiry);
-    whole.seen.keep_in(sibling);
+    };
+    whole.keep_in(sibling, elements);
     Ok(true)
 }
 
@@ -253,12 +264,10 @@ pub fn united(record: &Record, dot: Dot) -> Option<Sibling> {
         return None;
     }
     // Readers see by their own clocks whether it has expired.
-    let Whole { elements, mut seen, expiry, .. } = Whole::of(record, 0);
-    let mut sibling = Sibling { dot, ..last.clone() };
-    sibling.set_content(content_of(elements.map(Cow::into_owned)));
-    sibling.live_until(expiry);
-    seen.write_after(dot);
-    seen.keep_in(&mut sibling);
+    let (mut whole, mut sibling) = (Whole::of(record, 0), Sibling { dot, ..last.clone() });
+    whole.seen.write_after(dot);
+    let elements = whole.elements();
+    whole.keep_in(&mut sibling, elements);
     Some(sibling)
 }
 
@@ -268,8 +277,7 @@ fn content_of(elements: Option<Arc<Elements>>) -> Content {
 
 /// Returns the collection that readers see. `None` if the key has none.
 pub fn shown(record: &Record, now_ms: u64) -> Option<Arc<Elements>> {
-    let whole = has_seen(record).then(|| Whole::of(record, now_ms)).filter(|whole| !whole.is_plain)?;
-    whole.elements.map(Cow::into_owned)
+    has_seen(record).then(|| Whole::of(record, now_ms)).filter(|whole| !whole.is_plain)?.elements()
 }
 
 /// Makes a record that was read ready for clients: its last sibling has all elements, and the others have none. The dots stay,
@@ -278,8 +286,9 @@ pub fn show(record: &mut Record, now_ms: u64) {
     if !has_seen(record) {
         return;
     }
-    let Whole { is_plain, elements, expiry, .. } = Whole::of(record, now_ms);
-    let mut elements = elements.map(Cow::into_owned);
+    let whole = Whole::of(record, now_ms);
+    let (is_plain, expiry) = (whole.is_plain, whole.expiry);
+    let mut elements = if is_plain { None } else { whole.elements() };
     let last = record.last_written().map(|last| last.dot);
     record.amend(|sibling| {
         sibling.set_meta(NAME, None);
@@ -325,10 +334,8 @@ pub fn difference(from: &Sibling, to: &Sibling) -> Option<Edits> {
         Content::Elements(_) | Content::Value(_) => None,
     };
     let (from, to) = (elements(from)?, elements(to)?);
-    let mut list = Vec::new();
-    to.changes(&from, |name, _| {
-        list.push(Edit { name: name.clone(), to: to.get(name).map_or(To::Gone, To::Value) })
-    });
+    let edit = |name: &Bytes| Edit { name: name.clone(), to: to.get(name).map_or(To::Gone, To::Value) };
+    let list = to.differences(&from).map(|(name, ..)| edit(name)).collect();
     Some(Edits { kind, clears: false, list })
 }
 

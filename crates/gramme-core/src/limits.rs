@@ -15,9 +15,20 @@ pub const VALUE_BYTES_MAX: usize = 16 << 20;
 pub const COLLECTION_BYTES_MAX: u64 = 24 << 20;
 /// Bytes of a collection that homes keep in one row. In a larger one each element has a row, so that a change writes little.
 pub const COLLECTION_ROW_BYTES_MAX: u64 = 8 << 10;
-/// Latest states of a large collection that a node remembers. Another node that is a little behind or ahead then needs no more
-/// than what has changed.
-pub const COLLECTION_STATES_KEPT: usize = 64;
+/// How long a node keeps a state of a large collection that was replaced, or that another node has asked for, in milliseconds. Nodes
+/// that are a little behind or ahead then need no more than what has changed.
+pub const COLLECTION_STATE_MS: u64 = 2 * REQUEST_MS;
+/// Such states that a shard keeps. Each takes a few kilobytes, since it shares the rest with the present one.
+pub const COLLECTION_STATES_MAX: usize = 8192;
+/// Changed elements that a home sends with its answer to a read. If more have changed, the reader fetches them.
+pub const READ_CHANGES_MAX: usize = 256;
+/// Ranges of a large collection that a node asks for at once, when it fetches elements.
+pub const FETCH_RANGES_MAX: usize = 256;
+/// Elements and checksums of ranges, and their bytes, after which such an answer ends. Others get their turn between two answers.
+pub const FETCH_PAGE_PARTS_MAX: usize = 1024;
+pub const FETCH_PAGE_BYTES_MAX: usize = 256 << 10;
+/// How long a node waits for such an answer, in milliseconds. The other node may have to read the collection from its disk first.
+pub const FETCH_PAGE_MS: u64 = 5000;
 /// Memory that large collections take in each shard, if its cache is not larger. Beyond this limit, a shard drops those that were
 /// used least lately, and reads them from the disk again. A single one may take more.
 pub const COLLECTION_STATES_BYTES_MIN: u64 = 64 << 20;
@@ -25,6 +36,8 @@ pub const COLLECTION_STATES_BYTES_MIN: u64 = 64 << 20;
 pub const COLLECTIONS_IN_USE_TIMES: u64 = 4;
 /// A collection is in use for at least so many milliseconds after a request.
 pub const COLLECTION_IDLE_MS: u64 = 60_000;
+/// The time between two looks for large collections with siblings, which a home then unites.
+pub const UNITE_MS: u64 = 2000;
 /// Siblings of the largest size that one record can have: one for each side of a cut.
 pub const COLLECTION_SIBLINGS_MAX: usize = 3;
 /// Bytes of a content type.

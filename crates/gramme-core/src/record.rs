@@ -7,17 +7,17 @@
 //!
 //! Invariant: siblings ascend by dot, each dot at most once, and every sibling's dot lies inside the clock.
 //!
-//! Nodes send whole records and never differences, so that a record which holds a dot also holds that dot's past.
+//! Nodes send whole records and never differences, so that a record which holds a dot also holds that dot's past. Only the elements
+//! of a large collection travel apart, and a node has them all before it stores or shows the record.
 
 mod spent;
 mod spent_list;
 
 use crate::clock::Clock;
-use crate::collection::Elements;
+use crate::collection::{Elements, elements_of};
 use crate::context::Context;
 use crate::hlc::Stamp;
 use crate::id::{Dot, Incarnation, NodeId, RequestId};
-use crate::limits::COLLECTION_ROW_BYTES_MAX;
 use crate::seen::Seen;
 use crate::{collection, counter};
 use alloc::collections::BTreeMap;
@@ -487,23 +487,38 @@ impl Record {
         self
     }
 
-    /// Returns the elements if the record is that of one large collection. Homes store these in rows of their own.
-    pub fn large_collection(&self) -> Option<&Arc<Elements>> {
-        match &self.siblings[..] {
-            [Sibling { content: Content::Elements(elements), .. }] => {
-                Some(elements).filter(|elements| elements.bytes() > COLLECTION_ROW_BYTES_MAX)
-            }
-            _ => None,
-        }
+    /// Returns the large collections among the siblings, or their summaries. Homes store their elements in rows of their own.
+    pub fn large_collections(&self) -> impl Iterator<Item = &Arc<Elements>> {
+        self.siblings.iter().filter_map(elements_of).filter(|elements| elements.is_large())
     }
 
-    /// Returns the record with a collection's elements exchanged: for those of which it has the summary, or the other way
-    /// round.
+    /// Returns the siblings whose elements are elsewhere: their dots, and their summaries.
+    pub fn summaries(&self) -> impl Iterator<Item = (Dot, &Arc<Elements>)> {
+        let all = self.siblings.iter().filter_map(|sibling| Some((sibling.dot, elements_of(sibling)?)));
+        all.filter(|(_, elements)| elements.is_summary())
+    }
+
+    /// Returns the record with a summary in place of each large collection.
     #[must_use]
-    pub fn with_elements(&self, elements: Elements) -> Record {
-        let (mut record, elements) = (self.clone(), Arc::new(elements));
-        record.siblings.iter_mut().for_each(|sibling| sibling.content = Content::Elements(elements.clone()));
+    pub fn summarized(&self) -> Record {
+        let mut record = self.clone();
+        record.exchange(|elements| elements.is_large().then(|| Arc::new(elements.summary())));
         record
+    }
+
+    /// Replaces summaries with the elements that `find` has for them.
+    pub fn complete(&mut self, mut find: impl FnMut(&Elements) -> Option<Arc<Elements>>) {
+        self.exchange(|held| {
+            held.is_summary().then(|| find(held)).flatten().filter(|found| **found == *held)
+        });
+    }
+
+    fn exchange(&mut self, mut other: impl FnMut(&Elements) -> Option<Arc<Elements>>) {
+        for sibling in &mut self.siblings {
+            if let Some(other) = elements_of(sibling).and_then(|held| other(held)) {
+                sibling.content = Content::Elements(other);
+            }
+        }
     }
 
     /// Returns the record with every value emptied: enough to decide which keys are live, small enough to list. Never

@@ -166,6 +166,11 @@ pub enum Probe {
     OnlyCopyDamaged,
     /// A damaged row was overwritten: with what all its other homes hold or, if there are none, by a client.
     Mended,
+    /// This node has fetched elements of a large collection from another one, because it did not know the state on which a record
+    /// was built. `whole` is false if they did not all come.
+    FetchEnded {
+        whole: bool,
+    },
     /// A scan could not read stored bytes of a home partition. The scan lacks rows, and the node cannot tell which.
     PageDamaged,
     /// A home has deleted a record that held nothing but tombstones, because every home had seen all of it.

@@ -66,6 +66,8 @@ pub fn name_of(probe: &Probe) -> &'static str {
         Probe::DiskHasRoom => "disk has room",
         Probe::Damaged => "row damaged",
         Probe::Mended => "row mended",
+        Probe::FetchEnded { whole: true } => "elements fetched",
+        Probe::FetchEnded { whole: false } => "fetch failed",
         Probe::PageDamaged => "page damaged",
         Probe::OnlyCopyDamaged => "only copy damaged",
         Probe::Reclaimed => "reclaimed",
@@ -96,7 +98,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
 }
 
 /// The events that a batch of at least [`BATCH`] runs must have met.
-pub const MUST_BE_SEEN: [&str; 49] = [
+pub const MUST_BE_SEEN: [&str; 50] = [
     "get answered",
     "put answered",
     "list answered",
@@ -122,6 +124,7 @@ pub const MUST_BE_SEEN: [&str; 49] = [
     "disk read-only",
     "rotted",
     "row mended",
+    "elements fetched",
     "lost in silence",
     "lied",
     "hint store destroyed",

@@ -10,7 +10,7 @@ use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::change::{Chain, Link, Progress};
 use gramme_core::closed::Closed;
 use gramme_core::codec::decode_record;
-use gramme_core::collection::{Versions, elements_of};
+use gramme_core::collection::rows::{Row, changed, filled};
 use gramme_core::gossip::{Entry, Name};
 use gramme_core::paxos::Decree;
 use gramme_core::record::Content;
@@ -247,7 +247,7 @@ impl Dump {
     /// a real engine. Kinds of rows that no checker needs are ignored.
     pub fn of_rows(node: NodeId, rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Dump {
         let mut dump = Dump { node, ..Dump::default() };
-        let mut elements: BTreeMap<Bytes, Vec<(Bytes, Versions)>> = BTreeMap::new();
+        let mut elements: BTreeMap<Bytes, Vec<(Bytes, Row)>> = BTreeMap::new();
         for (row, value) in rows {
             let (partition, kind) = (partition_of(&row), row.get(2).copied());
             if partition.is_none() && kind == Some(KIND_CLUSTER) {
@@ -273,15 +273,13 @@ impl Dump {
     }
 
     /// Completes the records of large collections, whose elements have rows of their own.
-    fn fill(&mut self, mut elements: BTreeMap<Bytes, Vec<(Bytes, Versions)>>) {
+    fn fill(&mut self, mut elements: BTreeMap<Bytes, Vec<(Bytes, Row)>>) {
         let data = self.data.iter_mut().map(|(key, record)| (KIND_ELEMENT, key, record));
         let hints = self.hints.iter_mut().map(|(key, (_, record))| (KIND_HINT_ELEMENT, key, record));
         for (kind, key, record) in data.chain(hints) {
             let all = elements.remove(&[&[kind], key.as_bytes()].concat()[..]).unwrap_or_default();
-            let summary = record.siblings().iter().filter_map(elements_of).find(|it| it.is_summary());
-            match summary.map(|summary| summary.filled(all.clone())) {
-                Some(Ok(filled)) => *record = record.with_elements(filled),
-                None if all.is_empty() => {}
+            match filled(record, all.clone()) {
+                Ok(filled) if all == rows_of(&filled) => *record = filled,
                 _ => self.garbled.push(format!("{key:?}: its record and the rows of its elements differ")),
             }
         }
@@ -346,10 +344,19 @@ impl Dump {
     }
 }
 
+/// Returns the rows of elements that a record should have, and no others.
+fn rows_of(record: &Record) -> Vec<(Bytes, Row)> {
+    let (large, mut all): (Vec<_>, _) = (record.large_collections().map(|it| &**it).collect(), Vec::new());
+    changed(&[], &large, |name, entries| {
+        all.push((name.clone(), entries.iter().map(|it| it.to_vec()).collect()))
+    });
+    all
+}
+
 fn take_element(
     row: &Bytes,
     value: &Bytes,
-    elements: &mut BTreeMap<Bytes, Vec<(Bytes, Versions)>>,
+    elements: &mut BTreeMap<Bytes, Vec<(Bytes, Row)>>,
 ) -> Result<(), String> {
     let versions = rows::decode_element(value).map_err(|error| format!("{error:?}"))?;
     let name = rows::name_in(row);

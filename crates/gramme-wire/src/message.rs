@@ -88,7 +88,7 @@ impl Body {
                 NUMBERS
             }
             Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => NUMBERS,
-            Body::Request(PeerRequest::Read { summary: true, .. } | PeerRequest::Watch { .. }) => NUMBERS,
+            Body::Request(PeerRequest::Fetch { .. } | PeerRequest::Watch { .. }) => NUMBERS,
             _ => 0,
         }
     }

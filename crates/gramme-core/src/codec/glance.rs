@@ -9,7 +9,7 @@ use crate::clock::Interval;
 use crate::collection::Elements;
 use crate::hlc::Stamp;
 use crate::id::{Dot, Incarnation};
-use crate::limits::{CLOCK_INTERVALS_MAX, COLLECTION_ROW_BYTES_MAX, META_ENTRIES_MAX};
+use crate::limits::{CLOCK_INTERVALS_MAX, META_ENTRIES_MAX};
 use crate::record::SpentList;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -137,7 +137,7 @@ pub fn glance_at_whole(encoded: &Bytes) -> Option<Glance<'_>> {
         Some(_) if glance.is_summary() => return None,
         Some(elements) if glance.kind == KIND_ELEMENTS => {
             let elements = Elements::read(&encoded.slice_ref(elements)).ok()?;
-            Some(elements.checksum()).filter(|_| elements.bytes() <= COLLECTION_ROW_BYTES_MAX)?
+            Some(elements.checksum()).filter(|_| !elements.is_large())?
         }
         value => value.map_or(0, xxh3_64),
     };

@@ -1,17 +1,21 @@
 //! The elements of one collection, with the writes that have put them there. Copies share what they have in common, and a change
-//! costs the same however many elements there are. Byte table: `docs/format/record.md#collections`.
+//! costs the same however many elements there are.
 
-use super::sorted::Sorted;
+mod codec;
+
+pub use codec::{read_versions, write_versions};
+
+use super::sorted::{Sorted, Summed};
 use super::{Edit, Kind, To};
-use crate::codec::{BadBytes, Reader, Writer};
 use crate::counter::{self, NoSum};
 use crate::hlc::Stamp;
-use crate::id::{Dot, Incarnation};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::id::Dot;
+use crate::limits::COLLECTION_ROW_BYTES_MAX;
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// What one write has put into an element.
@@ -29,11 +33,45 @@ pub struct Version {
 /// the same time, or have added to it.
 pub type Versions = Arc<[Version]>;
 
+/// The versions of an element, with the sum of their checksums.
+#[derive(Clone, Debug)]
+struct Element {
+    versions: Versions,
+    checksum: u64,
+}
+
+impl Element {
+    fn new(name: &[u8], versions: Versions) -> Element {
+        let checksum = versions.iter().map(|version| checksum_of(name, version)).fold(0, u64::wrapping_add);
+        Element { versions, checksum }
+    }
+
+    fn bytes(&self, name: &[u8]) -> u64 {
+        self.versions.iter().map(|version| (name.len() + version.value.len()) as u64 + VERSION_BYTES).sum()
+    }
+
+    fn shown(&self) -> Bytes {
+        shown(&self.versions)
+    }
+}
+
+impl PartialEq for Element {
+    fn eq(&self, other: &Element) -> bool {
+        self.checksum == other.checksum
+    }
+}
+
+impl Summed for Element {
+    fn checksum(&self) -> u64 {
+        self.checksum
+    }
+}
+
 /// The elements of a collection by name. Two are equal if they have the same checksum.
 #[derive(Clone, Debug)]
 pub struct Elements {
     kind: Kind,
-    by_name: Sorted<Bytes, Versions>,
+    by_name: Sorted<Bytes, Element>,
     /// The members of a sorted set by score. Other kinds have none.
     by_score: Sorted<(Score, Bytes), ()>,
     bytes: u64,
@@ -67,6 +105,11 @@ impl Elements {
         self.elsewhere.is_some()
     }
 
+    /// Whether homes store each element in a row of its own, and tell each other only the summary.
+    pub fn is_large(&self) -> bool {
+        self.bytes > COLLECTION_ROW_BYTES_MAX
+    }
+
     /// Returns a collection of one element without a name, for readers who only want to know that there is one.
     pub(crate) fn nameless(kind: Kind) -> Elements {
         let version =
@@ -98,18 +141,23 @@ impl Elements {
         self.checksum
     }
 
+    /// Returns the sum of the checksums of the elements at these positions.
+    pub(super) fn checksum_at(&self, positions: &Range<usize>) -> u64 {
+        self.by_name.sum_before(positions.end).wrapping_sub(self.by_name.sum_before(positions.start))
+    }
+
     pub fn contains(&self, name: &[u8]) -> bool {
         self.by_name.get(name).is_some()
     }
 
     /// Returns the value that readers see.
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
-        self.by_name.get(name).map(|versions| shown(versions))
+        self.by_name.get(name).map(Element::shown)
     }
 
     /// Returns the element at a position in the order of names.
     pub fn at(&self, position: usize) -> Option<(Bytes, Bytes)> {
-        self.by_name.at(position).map(|(name, versions)| (name.clone(), shown(versions)))
+        self.by_name.at(position).map(|(name, element)| (name.clone(), element.shown()))
     }
 
     /// Returns how many elements have lower names.
@@ -124,7 +172,7 @@ impl Elements {
 
     /// Returns the elements from a position on, in the order of names.
     pub fn iter_from(&self, position: usize) -> impl Iterator<Item = (&Bytes, Bytes)> {
-        self.by_name.iter_from(position).map(|(name, versions)| (name, shown(versions)))
+        self.by_name.iter_from(position).map(|(name, element)| (name, element.shown()))
     }
 
     pub fn names(&self) -> impl Iterator<Item = &Bytes> {
@@ -154,35 +202,36 @@ impl Elements {
     }
 
     pub fn versions(&self) -> impl Iterator<Item = (&Bytes, &Versions)> {
+        self.versions_from(0)
+    }
+
+    pub(super) fn versions_from(&self, position: usize) -> impl Iterator<Item = (&Bytes, &Versions)> {
         assert!(!self.is_summary(), "the elements of a summary are elsewhere");
-        self.by_name.iter()
+        self.by_name.iter_from(position).map(|(name, element)| (name, &element.versions))
     }
 
     pub(super) fn versions_of(&self, name: &[u8]) -> &[Version] {
-        self.by_name.get(name).map_or(&[], |versions| versions)
+        self.by_name.get(name).map_or(&[], |element| &element.versions)
     }
 
     /// Gives an element these versions. Without any it is gone.
     pub fn put(&mut self, name: &Bytes, mut versions: Vec<Version>) {
         assert!(!self.is_summary(), "the elements of a summary are elsewhere");
         versions.sort_unstable_by_key(|version| (version.stamp, version.dot));
-        let before = match versions.is_empty() {
-            true => self.by_name.remove(name),
-            false => {
-                versions.iter().for_each(|version| self.count(name, version, true));
-                let versions: Versions = versions.into();
-                if self.kind == Kind::Sorted {
-                    self.by_score.insert((Score::read(&shown(&versions)), name.clone()), ());
-                }
-                self.by_name.insert(name.clone(), versions)
-            }
+        let new = (!versions.is_empty()).then(|| Element::new(name, versions.into()));
+        let old = match new.clone() {
+            Some(new) => self.by_name.insert(name.clone(), new),
+            None => self.by_name.remove(name),
         };
-        let Some(before) = before else { return };
-        before.iter().for_each(|version| self.count(name, version, false));
+        let weigh = |it: &Option<Element>| it.as_ref().map_or((0, 0), |it| (it.checksum, it.bytes(name)));
+        let (comes, goes) = (weigh(&new), weigh(&old));
+        self.checksum = self.checksum.wrapping_add(comes.0).wrapping_sub(goes.0);
+        self.bytes = self.bytes + comes.1 - goes.1;
         if self.kind == Kind::Sorted {
-            let (old, new) = (Score::read(&shown(&before)), self.get(name).map(|text| Score::read(&text)));
-            if new != Some(old) {
-                self.by_score.remove(&(old, name.clone()));
+            let [new, old] = [new, old].map(|it| it.map(|it| Score::read(&it.shown())));
+            if new != old {
+                old.map(|old| self.by_score.remove(&(old, name.clone())));
+                new.map(|new| self.by_score.insert((new, name.clone()), ()));
             }
         }
     }
@@ -198,165 +247,41 @@ impl Elements {
         Ok(())
     }
 
-    fn count(&mut self, name: &Bytes, version: &Version, is_new: bool) {
-        let (checksum, bytes) = (checksum_of(name, version), bytes_of(name, version));
-        (self.checksum, self.bytes) = match is_new {
-            true => (self.checksum.wrapping_add(checksum), self.bytes + bytes),
-            false => (self.checksum.wrapping_sub(checksum), self.bytes - bytes),
-        };
-    }
-
-    /// Calls `tell` for each element whose versions differ from those in `before`: with the new ones, or with `None` if it is
-    /// gone.
-    pub fn changes(&self, before: &Elements, mut tell: impl FnMut(&Bytes, Option<&Versions>)) {
-        self.by_name.changes(&before.by_name, |name, versions| tell(name, versions));
-    }
-
-    /// Returns what [`Elements::after`] needs to make these elements of those in `before`.
-    pub fn changes_since(&self, before: &Elements) -> Bytes {
-        let (mut changed, mut gone) = (Elements::new(self.kind), Vec::new());
-        self.changes(before, |name, versions| match versions {
-            Some(versions) => changed.put(name, versions.to_vec()),
-            None => gone.push(name.clone()),
-        });
-        let mut w = Writer::with_capacity(64 + changed.bytes as usize);
-        w.varint(gone.len() as u64);
-        gone.iter().for_each(|name| w.slice(name));
-        if !changed.is_empty() {
-            changed.write(&mut w);
-        }
-        w.into_bytes()
-    }
-
-    /// Returns the elements of which this is the summary, made of those in `before` and the changes since then.
-    pub fn after(&self, before: &Elements, changes: &Bytes) -> Result<Elements, BadBytes> {
-        let mut r = Reader::new(changes);
-        let count = r.count_of(1)?;
-        let gone = r.list(count, |r| r.bytes_of(changes))?;
-        let mut elements = if before.kind == self.kind { before.clone() } else { Elements::new(self.kind) };
-        gone.iter().for_each(|name| elements.put(name, Vec::new()));
-        if r.remaining() > 0 {
-            // Slices would keep the buffer of a whole message alive.
-            let changed = Elements::read(&Bytes::copy_from_slice(&changes[r.position()..]))?;
-            changed.versions().for_each(|(name, versions)| elements.put(name, versions.to_vec()));
-        }
-        if elements == *self { Ok(elements) } else { Err(BadBytes::Checksum) }
-    }
-
-    /// Returns the elements of which this is the summary, from their names and versions in order.
-    pub fn filled(&self, all: Vec<(Bytes, Versions)>) -> Result<Elements, BadBytes> {
-        let elements = Elements::of(self.kind, all);
-        if elements == *self { Ok(elements) } else { Err(BadBytes::Checksum) }
-    }
-
-    pub(crate) fn write_summary(&self, w: &mut Writer) {
-        w.u8(self.kind.letter());
-        w.varint(self.len() as u64);
-        w.varint(self.bytes);
-    }
-
-    /// Reads [`Elements::write_summary`] back. The checksum stands with the sibling.
-    pub(crate) fn read_summary(bytes: &[u8], checksum: u64) -> Result<Elements, BadBytes> {
-        let mut r = Reader::new(bytes);
-        let (kind, len, bytes) = (Kind::of_letter(r.u8()?)?, r.count(usize::MAX)?, r.varint()?);
-        r.end()?;
-        if len == 0 {
-            return Err(BadBytes::Malformed);
-        }
-        Ok(Elements { bytes, checksum, elsewhere: Some(len), ..Elements::new(kind) })
-    }
-
-    /// Appends all elements.
-    pub(crate) fn write(&self, w: &mut Writer) {
-        w.u8(self.kind.letter());
-        let writes = || self.versions().flat_map(|(_, versions)| versions.iter());
-        let incarnations: BTreeSet<Incarnation> = writes().map(|version| version.dot.incarnation).collect();
-        let incarnations: Vec<Incarnation> = incarnations.into_iter().collect();
-        w.varint(incarnations.len() as u64);
-        incarnations.iter().for_each(|incarnation| w.u64(incarnation.0));
-        let mut table: BTreeMap<(Dot, Stamp), u64> = writes().map(|it| ((it.dot, it.stamp), 0)).collect();
-        w.varint(table.len() as u64);
-        let mut before = (0, 0);
-        for (at, ((dot, stamp), number)) in table.iter_mut().enumerate() {
-            let place = incarnations.partition_point(|it| *it < dot.incarnation) as u64;
-            if place != before.0 {
-                before = (place, 0);
-            }
-            w.varint(place);
-            w.varint(dot.n - before.1);
-            w.u64(stamp.0);
-            (before.1, *number) = (dot.n, at as u64);
-        }
-        w.varint(self.len() as u64);
-        for (name, versions) in self.versions() {
-            w.slice(name);
-            for (at, version) in versions.iter().enumerate() {
-                let number = table.get(&(version.dot, version.stamp)).copied().unwrap_or_default();
-                let is_last = at + 1 == versions.len();
-                w.varint(number << 2 | u64::from(!is_last) << 1 | u64::from(version.adds));
-                if self.kind != Kind::Set {
-                    w.slice(&version.value);
-                }
-            }
-        }
-    }
-
-    /// Reads [`Elements::write`] back. Names and values are slices of `whole`.
-    pub(crate) fn read(whole: &Bytes) -> Result<Elements, BadBytes> {
-        let r = &mut Reader::new(whole);
-        let kind = Kind::of_letter(r.u8()?)?;
-        let count = r.count_of(8)?;
-        let incarnations = r.list(count, |r| r.u64().map(Incarnation))?;
-        let count = r.count_of(10)?;
-        let mut before = (0, 0_u64);
-        let writes = r.list(count, |r| {
-            let (place, gap) = (r.varint()?, r.varint()?);
-            let n = if place == before.0 { before.1.checked_add(gap) } else { Some(gap) };
-            before = (place, n.ok_or(BadBytes::Malformed)?);
-            let incarnation = usize::try_from(place).ok().and_then(|place| incarnations.get(place));
-            Ok((Dot::new(*incarnation.ok_or(BadBytes::Malformed)?, before.1), Stamp(r.u64()?)))
-        })?;
-        let count = r.count_of(2)?;
-        let mut all: Vec<(Bytes, Versions)> = Vec::with_capacity(count);
-        let mut versions = Vec::new();
-        for _ in 0..count {
-            let name = r.bytes_of(whole)?;
-            loop {
-                let tag = r.varint()?;
-                let write = usize::try_from(tag >> 2).ok().and_then(|number| writes.get(number));
-                let (dot, stamp) = *write.ok_or(BadBytes::Malformed)?;
-                let value = if kind == Kind::Set { Bytes::new() } else { r.bytes_of(whole)? };
-                versions.push(Version { dot, stamp, adds: tag & 1 != 0, value });
-                if tag & 2 == 0 {
-                    break;
-                }
-            }
-            let ascend =
-                versions.windows(2).all(|pair| (pair[0].stamp, pair[0].dot) < (pair[1].stamp, pair[1].dot));
-            if !ascend || all.last().is_some_and(|(before, _)| *before >= name) {
-                return Err(BadBytes::Malformed);
-            }
-            all.push((name, versions.drain(..).collect()));
-        }
-        r.end()?;
-        if all.is_empty() { Err(BadBytes::Malformed) } else { Ok(Elements::of(kind, all)) }
+    /// Returns each element whose versions differ from those in `other`, in the order of names: with its versions here, and those
+    /// there. If one collection was made of the other, this costs as much as has changed.
+    pub fn differences<'e>(
+        &'e self,
+        other: &'e Elements,
+    ) -> impl Iterator<Item = (&'e Bytes, &'e [Version], &'e [Version])> {
+        assert!(!self.is_summary() && !other.is_summary(), "the elements of a summary are elsewhere");
+        let versions = |element: Option<&'e Element>| element.map_or(&[][..], |it| &it.versions);
+        let all = self.by_name.differences(&other.by_name);
+        all.map(move |(name, here, there)| (name, versions(here), versions(there)))
     }
 
     /// Makes a collection of elements whose names ascend.
-    fn of(kind: Kind, all: Vec<(Bytes, Versions)>) -> Elements {
+    pub(super) fn of(kind: Kind, all: Vec<(Bytes, Versions)>) -> Elements {
         let mut elements = Elements::new(kind);
-        for (name, versions) in &all {
-            versions.iter().for_each(|version| elements.count(name, version, true));
-        }
+        let counted = |(name, versions): (Bytes, Versions)| {
+            let element = Element::new(&name, versions);
+            elements.checksum = elements.checksum.wrapping_add(element.checksum);
+            elements.bytes += element.bytes(&name);
+            (name, element)
+        };
+        let all: Vec<(Bytes, Element)> = all.into_iter().map(counted).collect();
         if kind == Kind::Sorted {
-            let place =
-                |(name, versions): &(Bytes, Versions)| ((Score::read(&shown(versions)), name.clone()), ());
+            let place = |(name, it): &(Bytes, Element)| ((Score::read(&it.shown()), name.clone()), ());
             let mut places: Vec<_> = all.iter().map(place).collect();
             places.sort_unstable();
             elements.by_score = Sorted::of(places);
         }
         elements.by_name = Sorted::of(all);
         elements
+    }
+
+    /// Returns these elements as a collection of this kind, or none if they are of another.
+    pub(super) fn or_none(&self, kind: Kind) -> Elements {
+        if self.kind == kind { self.clone() } else { Elements::new(kind) }
     }
 }
 
@@ -396,6 +321,8 @@ fn added(versions: &[Version], by: i64, dot: Dot, kept: Option<usize>) -> Result
     });
     match own {
         Some((version, sum)) => (version.dot, version.value) = (dot, sum.to_string().into()),
+        // One write leaves one version.
+        None if versions.iter().any(|it| it.dot == dot) => return Err(NoSum::Overflow),
         None => left.push(Version { dot, stamp, adds: true, value: by.to_string().into() }),
     }
     if left.len() > kept.unwrap_or(ADDED_MAX) {
@@ -421,10 +348,6 @@ fn checksum_of(name: &[u8], version: &Version) -> u64 {
     head[16..24].copy_from_slice(&version.stamp.0.to_le_bytes());
     head[24] = version.adds.into();
     xxh3_64_with_seed(&version.value, xxh3_64_with_seed(name, xxh3_64_with_seed(&head, 0)))
-}
-
-fn bytes_of(name: &[u8], version: &Version) -> u64 {
-    (name.len() + version.value.len()) as u64 + VERSION_BYTES
 }
 
 /// A score of a sorted set, in the order of numbers.

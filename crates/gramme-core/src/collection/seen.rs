@@ -54,10 +54,6 @@ impl Seen {
         let own = self.writes.last_of(dot.incarnation).map(|own| own.hi);
         self.writes.add(dot.incarnation, own.unwrap_or(dot.n.saturating_sub(1)), dot.n);
     }
-
-    pub(super) fn has(&self, dot: Dot) -> bool {
-        self.writes.covers(dot)
-    }
 }
 
 /// The name of the metadata entry. HTTP allows no such name, and no client is shown it.

@@ -1,4 +1,4 @@
-//! A sorted map that knows positions, and whose copies share what they have in common. A copy costs nothing, and a change of
+//! A sorted map that knows positions and the checksums of ranges, and whose copies share what they have in common. A copy costs nothing, and a change of
 //! one replaces only the nodes above it. So old states of a large collection can stay while others read them.
 //!
 //! It is a weight-balanced tree (Adams), with the balance that Hirai and Yamamoto proved ("Balancing weight-balanced trees",
@@ -18,8 +18,21 @@ struct Node<K, V> {
     left: Sorted<K, V>,
     right: Sorted<K, V>,
     len: usize,
+    /// The sum of the checksums of all entries here and below.
+    sum: u64,
     key: K,
     value: V,
+}
+
+/// A value whose map adds up checksums.
+pub(super) trait Summed: Clone {
+    fn checksum(&self) -> u64;
+}
+
+impl Summed for () {
+    fn checksum(&self) -> u64 {
+        0
+    }
 }
 
 impl<K, V> Clone for Sorted<K, V> {
@@ -37,6 +50,25 @@ impl<K, V> Default for Sorted<K, V> {
 impl<K, V> Sorted<K, V> {
     pub(super) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |node| node.len)
+    }
+
+    fn sum(&self) -> u64 {
+        self.0.as_ref().map_or(0, |node| node.sum)
+    }
+
+    /// Returns the sum of the checksums of the entries before a position.
+    pub(super) fn sum_before(&self, mut position: usize) -> u64 {
+        let (mut tree, mut sum) = (self, 0_u64);
+        while let Some(node) = &tree.0 {
+            tree = if position <= node.left.len() {
+                &node.left
+            } else {
+                position -= node.left.len() + 1;
+                sum = sum.wrapping_add(node.sum).wrapping_sub(node.right.sum());
+                &node.right
+            };
+        }
+        sum
     }
 
     /// Returns the entry at a position, counted from 0.
@@ -86,7 +118,7 @@ impl<K, V> Sorted<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
+impl<K: Ord + Clone, V: Summed> Sorted<K, V> {
     /// Makes a map of entries that ascend.
     pub(super) fn of(entries: Vec<(K, V)>) -> Self {
         debug_assert!(entries.windows(2).all(|pair| pair[0].0 < pair[1].0), "the entries must ascend");
@@ -101,7 +133,9 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
         let left = Sorted::next_of(entries, count / 2);
         let Some((key, value)) = entries.next() else { return left };
         let right = Sorted::next_of(entries, count - 1 - count / 2);
-        Sorted(Some(Arc::new(Node { left, right, len: count, key, value })))
+        let mut node = Node { left, right, len: 0, sum: 0, key, value };
+        node.count();
+        Sorted(Some(Arc::new(node)))
     }
 
     pub(super) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -143,12 +177,11 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
             return None;
         };
         let node = Arc::make_mut(node);
-        let side = match key.cmp(&node.key) {
-            Ordering::Equal => return Some(replace(&mut node.value, value)),
-            Ordering::Less => &mut node.left,
-            Ordering::Greater => &mut node.right,
+        let before = match key.cmp(&node.key) {
+            Ordering::Equal => Some(replace(&mut node.value, value)),
+            Ordering::Less => node.left.insert(key, value),
+            Ordering::Greater => node.right.insert(key, value),
         };
-        let before = side.insert(key, value);
         node.balance();
         before
     }
@@ -199,41 +232,41 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone + PartialEq> Sorted<K, V> {
-    /// Calls `tell` for each key whose value differs from the one in `before`: with the new value, or with `None` if the key
-    /// is gone. Parts that both share cost nothing.
-    pub(super) fn changes(&self, before: &Self, mut tell: impl FnMut(&K, Option<&V>)) {
-        let (mut new, mut old) = (Parts::of(self), Parts::of(before));
-        loop {
-            match (new.0.last(), old.0.last()) {
-                (None, None) => return,
-                (Some(Part::Tree(mine)), Some(Part::Tree(theirs))) if core::ptr::eq(*mine, *theirs) => {
-                    _ = (new.0.pop(), old.0.pop());
-                }
-                (Some(Part::Tree(mine)), theirs) if theirs.is_none_or(|it| it.len() <= mine.len) => {
-                    new.open_last();
-                }
-                (_, Some(Part::Tree(_))) => old.open_last(),
-                (Some(Part::Tree(_)), _) => new.open_last(),
-                (Some(Part::Entry(mine)), None) => {
-                    tell(&mine.key, Some(&mine.value));
-                    new.0.pop();
-                }
-                (None, Some(Part::Entry(theirs))) => {
-                    tell(&theirs.key, None);
-                    old.0.pop();
-                }
-                (Some(Part::Entry(mine)), Some(Part::Entry(theirs))) => {
-                    let order = mine.key.cmp(&theirs.key);
-                    if order == Ordering::Greater {
-                        tell(&theirs.key, None);
-                    } else if order == Ordering::Less || mine.value != theirs.value {
-                        tell(&mine.key, Some(&mine.value));
+    /// Returns each key whose value differs from the one in `other`, in order: with the value here, and the one there. Parts that
+    /// both share cost nothing.
+    pub(super) fn differences<'t>(
+        &'t self,
+        other: &'t Self,
+    ) -> impl Iterator<Item = (&'t K, Option<&'t V>, Option<&'t V>)> {
+        let (mut here, mut there) = (Parts::of(self), Parts::of(other));
+        core::iter::from_fn(move || {
+            loop {
+                let (mine, theirs) = match (here.0.last(), there.0.last()) {
+                    (None, None) => return None,
+                    (Some(Part::Tree(mine)), Some(Part::Tree(theirs))) if core::ptr::eq(*mine, *theirs) => {
+                        _ = (here.0.pop(), there.0.pop());
+                        continue;
                     }
-                    _ = (order != Ordering::Greater).then(|| new.0.pop());
-                    _ = (order != Ordering::Less).then(|| old.0.pop());
+                    (Some(Part::Tree(mine)), theirs) if theirs.is_none_or(|it| it.len() <= mine.len) => {
+                        here.open_last();
+                        continue;
+                    }
+                    (_, Some(Part::Tree(_))) => {
+                        there.open_last();
+                        continue;
+                    }
+                    (mine, theirs) => (mine.map(Part::node), theirs.map(Part::node)),
+                };
+                let order = mine.zip(theirs).map(|(mine, theirs)| mine.key.cmp(&theirs.key));
+                let mine = mine.filter(|_| order != Some(Ordering::Greater));
+                let theirs = theirs.filter(|_| order != Some(Ordering::Less));
+                _ = (mine.map(|_| here.0.pop()), theirs.map(|_| there.0.pop()));
+                let values = (mine.map(|node| &node.value), theirs.map(|node| &node.value));
+                if values.0 != values.1 {
+                    return Some((&mine.or(theirs)?.key, values.0, values.1));
                 }
             }
-        }
+        })
     }
 }
 
@@ -245,7 +278,12 @@ enum Part<'t, K, V> {
     Entry(&'t Node<K, V>),
 }
 
-impl<K, V> Part<'_, K, V> {
+impl<'t, K, V> Part<'t, K, V> {
+    fn node(&self) -> &'t Node<K, V> {
+        let (Part::Tree(node) | Part::Entry(node)) = self;
+        node
+    }
+
     fn len(&self) -> usize {
         if let Part::Tree(node) = self { node.len } else { 1 }
     }
@@ -269,11 +307,16 @@ impl<'t, K, V> Parts<'t, K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone> Node<K, V> {
+impl<K: Ord + Clone, V: Summed> Node<K, V> {
+    fn count(&mut self) {
+        self.len = self.left.len() + self.right.len() + 1;
+        self.sum = self.left.sum().wrapping_add(self.right.sum()).wrapping_add(self.value.checksum());
+    }
+
     /// Counts the entries again after one side has changed by one, and turns the tree if that side has become too large.
     fn balance(&mut self) {
         let (left, right) = (self.left.len() + 1, self.right.len() + 1);
-        self.len = left + right - 1;
+        self.count();
         if right > RATIO * left {
             self.turn(false);
         } else if left > RATIO * right {
@@ -312,9 +355,9 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
             next.left = take(&mut self.left);
             self.right = outer;
         }
-        next.len = next.left.len() + next.right.len() + 1;
+        next.count();
         *(if from_left { &mut self.right } else { &mut self.left }) = Sorted(Some(taken));
-        self.len = self.left.len() + self.right.len() + 1;
+        self.count();
     }
 }
 
@@ -323,70 +366,4 @@ const RATIO: usize = 3;
 const TURN_TWICE: usize = 2;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use alloc::collections::BTreeMap;
-    use proptest::prelude::*;
-
-    impl<K, V> Sorted<K, V> {
-        fn is_balanced(&self) -> bool {
-            let Some(node) = &self.0 else { return true };
-            let (left, right) = (node.left.len() + 1, node.right.len() + 1);
-            let is_even = left <= RATIO * right && right <= RATIO * left;
-            is_even && node.len == left + right - 1 && node.left.is_balanced() && node.right.is_balanced()
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn it_is_a_map_that_knows_positions_and_changes(
-            first in proptest::collection::btree_map(0..300u32, 0..9u32, 0..200),
-            steps in proptest::collection::vec((0..300u32, 0..9u32, any::<bool>()), 0..300),
-        ) {
-            let before = Sorted::of(first.clone().into_iter().collect());
-            let (mut tree, mut map) = (before.clone(), first.clone());
-            for (key, value, adds) in steps {
-                if adds {
-                    prop_assert_eq!(tree.insert(key, value), map.insert(key, value));
-                } else {
-                    prop_assert_eq!(tree.remove(&key), map.remove(&key));
-                }
-                prop_assert!(tree.is_balanced());
-            }
-            prop_assert!(tree.iter().eq(map.iter()) && before.iter().eq(first.iter()));
-            for (at, (key, value)) in map.iter().enumerate() {
-                prop_assert_eq!(tree.at(at), Some((key, value)));
-                prop_assert_eq!(tree.iter_from(at).next(), Some((key, value)));
-                prop_assert_eq!((tree.position(key), tree.position(&(key + 1))), (at, at + 1));
-                prop_assert_eq!(tree.get(key), Some(value));
-            }
-            prop_assert_eq!((tree.len(), tree.at(map.len())), (map.len(), None));
-            prop_assert!(tree.iter_from(map.len() / 3).eq(map.iter().skip(map.len() / 3)));
-            let mut replayed: BTreeMap<u32, u32> = first;
-            let mut told = 0;
-            tree.changes(&before, |key, value| {
-                told += 1;
-                let changed = match value {
-                    Some(&value) => replayed.insert(*key, value),
-                    None => replayed.remove(key),
-                };
-                assert_ne!(changed.as_ref(), value, "only what differs is told");
-            });
-            prop_assert_eq!(replayed, map);
-            prop_assert!(told <= 300);
-        }
-    }
-
-    #[test]
-    fn what_two_copies_share_is_not_looked_at() {
-        let before = Sorted::of((0..100_000).map(|n| (n, 0)).collect());
-        let mut after = before.clone();
-        after.insert(70_000, 1);
-        after.remove(&3);
-        let mut changed = Vec::new();
-        after.changes(&before, |key, value| changed.push((*key, value.copied())));
-        assert_eq!(changed, [(3, None), (70_000, Some(1))]);
-        let looked = allocation_counter::measure(|| after.changes(&before, |_, _| {}));
-        assert!(looked.bytes_total < 10_000, "{} bytes for a list of what is left", looked.bytes_total);
-    }
-}
+mod tests;

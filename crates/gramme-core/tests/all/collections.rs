@@ -180,9 +180,7 @@ fn a_change_of_a_large_collection_costs_little() {
     let after = collection::shown(&home.record, 0).expect("a sorted set");
     assert_eq!((before.rank(b"700"), after.rank(b"700")), (Some(700), Some(2)));
     assert_eq!((after.score(b"700"), after.below(1.5, false), after.below(1.5, true)), (Some(1.5), 2, 3));
-    let mut changed = Vec::new();
-    after.changes(&before, |name, versions| changed.push((name.clone(), versions.is_some())));
-    assert_eq!(changed, [(text("700"), true)]);
+    assert_eq!(after.differences(&before).map(|(name, ..)| name).collect::<Vec<_>>(), [&text("700")]);
 }
 
 #[test]

@@ -8,7 +8,8 @@ use crate::common::{dot, joined, key};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketFact, BucketSettings, Level, Mode, read_bucket_fact, write_bucket_fact};
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, encode_record};
-use gramme_core::collection::{Elements, Kind, Version};
+use gramme_core::collection::fetch::{Wanted, answer};
+use gramme_core::collection::{Changes, Elements, Kind, Version};
 use gramme_core::layout::plan::plan;
 use gramme_core::layout::staged::{Change, Staged};
 use gramme_core::paxos::{Acceptor, Ballot, Decree, Proposal, Request, Settled};
@@ -221,6 +222,21 @@ fn the_collection_of_format_1_opens_and_is_written_alike() {
     }
     let shown = collection();
     assert_eq!((shown.score(b"ann"), shown.get(b"bob")), (Some(1.5), Some(Bytes::from_static(b"42"))));
+}
+
+#[test]
+fn changes_and_ranges_of_a_collection_open_and_are_written_alike() {
+    let (mut before, mut w) = (Elements::new(Kind::Sorted), Writer::new());
+    let versions = collection().versions().next().expect("it has two members").1.to_vec();
+    (b'a'..=b'j').for_each(|letter| before.put(&vec![letter].into(), versions.clone()));
+    Changes::write(&mut w, &before, &collection(), usize::MAX);
+    let bytes = golden("collection_changes_v1.bin", w.as_slice());
+    let opened = Changes::read(&bytes).next().map(|changes| changes.apply(&before, &collection().summary()));
+    assert_eq!((opened, w.as_slice()), (Some(Ok(collection())), &bytes[..]));
+
+    let wanted = [(0, 10), (8, 2)].map(|(first, count)| Wanted { first, count, is_missing: false });
+    let page = answer(&before, &wanted).expect("it has ten members");
+    assert_eq!(golden("collection_ranges_v1.bin", &page), page);
 }
 
 #[test]

@@ -19,6 +19,7 @@ mod glance;
 mod golden;
 mod gossip;
 mod kv679;
+mod large_collections;
 mod layout;
 mod names;
 mod paxos;

@@ -20,13 +20,11 @@ use crate::probe::{Operation, Probe};
 use crate::request::{Get, Got, Health};
 use crate::shard::state::{Asked, What};
 use crate::shard::{Node, local};
-use crate::store::StoredRecord;
-use crate::store::large::is_summary;
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
-use gramme_core::codec::{decode_record, mark_of};
-use gramme_core::limits::HEDGE_PERCENT_MAX;
+use gramme_core::codec::decode_record;
+use gramme_core::limits::{HEDGE_PERCENT_MAX, LOOKS_MAX};
 use gramme_core::reclaim::{self, Reply};
 use gramme_core::{Context, Frontier, Key, NodeId, PartitionId, Quorum, Record, Verdict};
 use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
@@ -40,12 +38,7 @@ pub(crate) async fn get(
     deadline: Mono,
 ) -> Result<Got, Failure> {
     let began = node.0.env.now();
-    let gather = node.0.routes.open(partition, deadline);
-    let mut reading = Reading::new(node, partition, get, gather)?;
-    for _ in 0..reading.quorum.need() {
-        reading.ask_next();
-    }
-    reading.finish(began).await
+    Reading::begin(node, partition, get, deadline)?.finish(began).await
 }
 
 /// Goes on with a get that took the plain way until now.
@@ -75,21 +68,15 @@ pub(crate) async fn read_at_r(
 struct Reading {
     node: Node,
     live: Rc<Live>,
-    key: Key,
+    get: Get,
     partition: PartitionId,
     /// How the bucket shows siblings.
     mode: Mode,
-    min: Option<Context>,
     /// The record that this node told the homes it holds; empty if it told them none.
     have: Bytes,
     /// The row in which this node keeps the record if it is a home.
     row: Bytes,
-    /// States of a large collection that other homes have told, and whether they are later than this node's own.
-    known: Vec<Rc<StoredRecord>>,
-    is_behind: bool,
-    is_home: bool,
-    /// If this node is no home: the states since which it has asked homes for changes.
-    bases: Vec<(NodeId, Rc<StoredRecord>)>,
+    /// The join of all answers. It may have summaries of large collections that this node does not know yet.
     merged: Record,
     /// Whether a home lacks a value that it must have seen; see [`reclaim::Filled`].
     conflicts: bool,
@@ -114,6 +101,15 @@ struct Reading {
 }
 
 impl Reading {
+    /// Asks as many replicas as the read needs.
+    fn begin(node: &Node, partition: PartitionId, get: Get, deadline: Mono) -> Result<Reading, Failure> {
+        let mut reading = Reading::new(node, partition, get, node.0.routes.open(partition, deadline))?;
+        for _ in 0..reading.quorum.need() {
+            reading.ask_next();
+        }
+        Ok(reading)
+    }
+
     /// Makes a read that has asked nobody yet. Fails if its options are invalid.
     fn new(node: &Node, partition: PartitionId, get: Get, gather: Gather) -> Result<Reading, Failure> {
         let settings = node.settings(get.key.bucket());
@@ -125,7 +121,6 @@ impl Reading {
         gather.heed_silence(true);
         let deadline = gather.deadline();
         let row = rows::key_row(partition, KIND_DATA, &get.key);
-        let is_home = node.home(partition).is_some();
         Ok(Reading {
             not_asked: readers(node, partition),
             gather,
@@ -133,16 +128,11 @@ impl Reading {
             explain: Explain::new(node, get.explain),
             node: node.clone(),
             live: node.live(),
-            key: get.key,
+            get,
             partition,
             mode: settings.mode,
-            min: get.min,
-            have: node.0.store.state_at_hand(&row).filter(|_| is_home).unwrap_or_default(),
+            have: Bytes::new(),
             row,
-            known: Vec::new(),
-            is_behind: false,
-            is_home,
-            bases: Vec::new(),
             merged: Record::new(),
             conflicts: false,
             answered: Vec::new(),
@@ -171,7 +161,7 @@ impl Reading {
     /// Waits for the answers that the client needs. Goes on in the background if others are still to come.
     async fn finish(mut self, began: Mono) -> Result<Got, Failure> {
         let node = self.node.clone();
-        let result = self.until_answered().await;
+        let result = self.until_complete().await;
         node.coordinated(Operation::Get, node.0.env.now().since(began), result.is_ok());
         let answer = result.map(|fastest| Got {
             context: Context::of(&self.merged, fastest),
@@ -186,6 +176,19 @@ impl Reading {
         }
         self.go_on_behind();
         answer
+    }
+
+    /// Waits until the answers are enough, and this node has all their elements. Reads again if the node that has these is gone.
+    async fn until_complete(&mut self) -> Result<Option<NodeId>, Failure> {
+        for _ in 0..LOOKS_MAX {
+            let fastest = self.until_answered().await?;
+            if self.fetch_elements().await {
+                return Ok(fastest);
+            }
+            *self = Reading::begin(&self.node, self.partition, self.get.clone(), self.gather.deadline())?;
+            self.explain.line(|| "the elements of a large collection did not come: read again".to_string());
+        }
+        Err(self.failure())
     }
 
     /// Waits until the answers are enough. Returns the home that answered first.
@@ -220,7 +223,7 @@ impl Reading {
     fn session_holds(&self) -> bool {
         let replies = || self.answered.iter().map(Answered::reply);
         let holds = |min: &Context| self.complete_home && reclaim::session_holds(&min.clock, replies());
-        self.min.as_ref().is_none_or(holds)
+        self.get.min.as_ref().is_none_or(holds)
     }
 
     /// Whether another replica must be asked, because the answers that are still expected cannot be enough.
@@ -242,18 +245,16 @@ impl Reading {
         let Some(next) = self.not_asked.pop_front() else { return false };
         self.expect(next, self.node.0.env.now());
         self.asked_peers += usize::from(next != self.node.id());
-        self.ask(next, next == self.node.id() || self.has_elements());
+        self.ask(next);
         true
     }
 
-    /// Asks a replica for its record. If `summary` is set, the summary of a large collection will do.
-    fn ask(&self, replica: NodeId, summary: bool) {
+    fn ask(&self, replica: NodeId) {
         if replica == self.node.id() {
-            let answer = self.gather.ask_here(replica);
-            local::read_here(&self.node, self.partition, &self.key, summary, answer);
+            local::read_here(&self.node, self.partition, &self.get.key, self.gather.ask_here(replica));
         } else {
-            let have = mark_of(&self.have).filter(|_| summary);
-            self.gather.ask(replica, PeerRequest::Read { key: self.key.clone(), have, summary });
+            let base = self.node.0.store.base(&self.row).map(|elements| elements.checksum());
+            self.gather.ask(replica, PeerRequest::Read { key: self.get.key.clone(), have: None, base });
         }
     }
 
@@ -312,14 +313,13 @@ impl Reading {
     fn take(&mut self, from: NodeId, answer: Answer) {
         match answer {
             Answer::Said(PeerReply::Read { complete, record, frontier }) => {
-                self.take_record(from, complete, record, frontier)
+                self.take_record(from, complete, record.unwrap_or_default(), &[], frontier)
             }
             Answer::Said(PeerReply::Changed { record, changes, frontier }) => {
-                self.take_changes(from, record, &changes, frontier)
+                self.take_record(from, true, record, &changes, frontier)
             }
-            Answer::Said(PeerReply::Same) if !self.bases.is_empty() => self.ask(from, true),
             Answer::Said(PeerReply::Same) if !self.have.is_empty() => {
-                self.take_record(from, true, Some(self.have.clone()), Frontier::none());
+                self.take_record(from, true, self.have.clone(), &[], Frontier::none());
             }
             Answer::Said(PeerReply::Refused { failure }) => {
                 self.damaged |= failure.reason == Reason::Damaged;
@@ -329,30 +329,21 @@ impl Reading {
         }
     }
 
-    fn take_record(&mut self, from: NodeId, complete: bool, encoded: Option<Bytes>, frontier: Frontier) {
-        let encoded = encoded.unwrap_or_default();
-        let state = mark_of(&encoded).filter(|_| is_summary(&encoded));
-        let known = state.and_then(|_| self.completed(&encoded));
-        if state.is_some() && known.is_none() {
-            return self.ask_for_elements(from);
-        }
-        // Only a home knows in which order the states came.
-        let is_former =
-            state.is_some_and(|state| !self.is_home || self.node.0.store.is_former_state(&self.row, state));
+    fn take_record(
+        &mut self,
+        from: NodeId,
+        complete: bool,
+        encoded: Bytes,
+        changes: &[u8],
+        frontier: Frontier,
+    ) {
         // Nearly always all homes answer the same bytes.
-        let same = self.answered.iter().find(|held| held.encoded == encoded);
-        let record = match (same, known) {
-            (Some(held), _) => held.record.clone(),
-            (None, Some(known)) => Rc::new(known.record().clone()),
-            (None, None) => match self.read(&encoded) {
-                Ok(record) => Rc::new(record),
-                Err(what) => return self.fail(from, &what),
-            },
+        let same = self.answered.iter().find(|held| held.encoded == encoded && changes.is_empty());
+        let record = match same.map_or_else(|| self.read(&encoded, changes), |held| Ok(held.record.clone())) {
+            Ok(record) => record,
+            Err(what) => return self.fail(from, &what),
         };
         let home = self.live.reads().is_home(self.partition, from);
-        if home && same.is_none() {
-            self.keep_for_later(&record);
-        }
         self.explain.line(|| {
             let kind = if home { "home" } else { "fallback" };
             format!("{} ({kind}) holds {}", self.node.name_of(from), describe(&record, complete))
@@ -361,7 +352,7 @@ impl Reading {
         // Only the frontier of a home with a complete copy counts, since no other node reclaims.
         let frontier = if home && complete { frontier } else { Frontier::none() };
         let adds_nothing = same.is_some_and(|held| held.frontier == frontier);
-        self.answered.push(Answered { node: from, home, encoded, is_former, record, frontier });
+        self.answered.push(Answered { node: from, home, encoded, record, frontier });
         if !adds_nothing {
             let replies: Vec<Reply<'_>> = self.answered.iter().map(Answered::reply).collect();
             let filled = reclaim::fill(&replies, self.node.past_ms());
@@ -382,13 +373,14 @@ impl Reading {
     }
 
     /// Decodes an answer and checks its values.
-    fn read(&self, encoded: &Bytes) -> Result<Record, String> {
+    fn read(&self, encoded: &Bytes, changes: &[u8]) -> Result<Rc<Record>, String> {
         if encoded.is_empty() {
-            return Ok(Record::new());
+            return Ok(Rc::default());
         }
-        let record = decode_record(encoded).map_err(|bad| bad.to_string())?;
+        let mut record = decode_record(encoded).map_err(|bad| bad.to_string())?;
+        self.node.0.store.complete(&self.row, &mut record, changes);
         match record.siblings().iter().find(|sibling| !sibling.verifies()) {
-            None => Ok(record),
+            None => Ok(Rc::new(record)),
             Some(broken) => {
                 self.node.0.env.probe(Probe::Corrupt);
                 Err(format!("its value {} fails its checksum", broken.dot))
@@ -443,7 +435,7 @@ impl Reading {
     }
 
     /// Sends the merged record to every home whose answer had less.
-    fn repair(self) {
+    fn repair(mut self) {
         if self.merged.is_empty() {
             return;
         }
@@ -451,8 +443,8 @@ impl Reading {
             self.node.0.env.probe(Probe::Conflict);
         }
         let stale = self.stale_homes();
-        if !stale.is_empty() {
-            repair(&self.node, self.partition, &self.key, &self.merged, stale);
+        if !stale.is_empty() && self.may_repair() {
+            repair(&self.node, self.partition, &self.get.key, &self.merged, stale);
         }
     }
 
@@ -461,17 +453,10 @@ impl Reading {
     fn stale_homes(&self) -> Vec<(NodeId, Frontier)> {
         let fails_session = |held: &Answered| {
             let holds = |min: &Context| reclaim::session_holds(&min.clock, [held.reply()]);
-            self.min.as_ref().is_some_and(|min| !holds(min)) && held.record.lacks(&self.merged)
-        };
-        // While a large collection changes, the latest change is still on its way to these homes.
-        let is_changing = self.node.0.store.is_changing(&self.row);
-        let is_passing = |held: &Answered| {
-            is_changing && (held.is_former || (self.is_behind && held.encoded == self.have))
+            self.get.min.as_ref().is_some_and(|min| !holds(min)) && held.record.lacks(&self.merged)
         };
         let is_stale = |held: &&Answered| {
-            held.home
-                && !is_passing(held)
-                && (reclaim::is_behind(held.reply(), &self.merged) || fails_session(held))
+            held.home && (reclaim::is_behind(held.reply(), &self.merged) || fails_session(held))
         };
         self.answered.iter().filter(is_stale).map(|held| (held.node, held.frontier.clone())).collect()
     }
@@ -489,7 +474,7 @@ impl Reading {
         for home in homes.filter(there).collect::<Vec<_>>() {
             self.not_asked.retain(|&id| id != home);
             self.quorum.asked(home, true);
-            self.ask(home, false);
+            self.ask(home);
         }
     }
 }
@@ -499,8 +484,6 @@ struct Answered {
     home: bool,
     /// The record as it came; empty if the replica has none.
     encoded: Bytes,
-    /// Whether this node may know a later state of the collection.
-    is_former: bool,
     record: Rc<Record>,
     frontier: Frontier,
 }

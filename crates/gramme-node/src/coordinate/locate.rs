@@ -4,7 +4,6 @@ use crate::env::Mono;
 use crate::peers::{Answer, Step};
 use crate::request::Located;
 use crate::shard::{Node, local};
-use crate::store::rows::{self, KIND_DATA};
 use gramme_core::codec::decode_record;
 use gramme_core::reclaim::reclaimable;
 use gramme_core::{Key, NodeId, Record};
@@ -15,15 +14,11 @@ pub(crate) async fn locate(node: &Node, key: Key, deadline: Mono) -> Located {
     let partition = node.partition_of(&key);
     let homes = node.live().homes(partition);
     let others: Vec<NodeId> = homes.iter().copied().filter(|&home| home != node.id()).collect();
-    // Nobody looks at the elements of a collection here. But older releases know no summaries, so only known collections go so.
-    let row = rows::key_row(partition, KIND_DATA, &key);
-    let summary = node.0.store.knows_states(&row) || node.0.store.last_borrowed(&row).is_some();
-    let read = PeerRequest::Read { key: key.clone(), have: None, summary };
-    let mut gather = node.0.routes.fan_out(&others, partition, read, deadline);
+    let mut gather = node.0.routes.fan_out(&others, partition, PeerRequest::read(key.clone()), deadline);
     let mut found: Vec<(NodeId, Result<Option<Record>, String>)> =
         homes.iter().map(|&home| (home, Err("it did not answer in time".to_string()))).collect();
     if homes.contains(&node.id()) {
-        local::read_here(node, partition, &key, summary, gather.ask_here(node.id()));
+        local::read_here(node, partition, &key, gather.ask_here(node.id()));
     }
     while let Step::Answer(peer, answer) = gather.next(deadline).await {
         if let Some(entry) = found.iter_mut().find(|entry| entry.0 == peer) {

@@ -138,7 +138,7 @@ impl OwnCopy {
     /// Merges what was read of the key.
     async fn merge(&self, node: &Node, put: &Put, found: &Record, deadline: Mono) -> Result<(), Failure> {
         let (found, stamp) = (StoredRecord::new(found), Frontier::none());
-        let merging = self.replica.merge_read(&put.key, found, &stamp, &self.hint_for, || Ok(()));
+        let merging = self.replica.merge(&put.key, found, &stamp, &self.hint_for, || Ok(()));
         let merged = within(node, deadline, merging).await.unwrap_or(Err(Reason::TooLate));
         merged.map(drop).map_err(Failure::not_applied)
     }
@@ -327,8 +327,7 @@ impl Writing {
         let quorum = Quorums::new(&live, partition, need);
         let counted = (live, quorum);
         let parts = (partition, key, minted.sent.clone());
-        let spread = Spread::new(node, parts, gather, counted, buffered, explain);
-        let mut spread = spread.with_whole(&minted.stored);
+        let mut spread = Spread::new(node, parts, gather, counted, buffered, explain);
         spread.ask_homes(true, &stamp);
         spread.fill_seats();
         Writing { minted, spread, deadline }
@@ -348,8 +347,7 @@ impl Writing {
         let stamp = node.home(partition).map(|home| node.vouched(&home)).unwrap_or_default();
         let quorum = Quorums::new(&live, partition, Need { nodes: need, homes: pw });
         let (parts, explain) = ((partition, key, minted.sent.clone()), Explain::new(node, false));
-        let spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
-        let mut spread = spread.with_whole(&minted.stored);
+        let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
         spread.go_on(asked.into_iter().flatten(), began, stamp);
         Writing { minted, spread, deadline }
     }

@@ -7,7 +7,7 @@
 use crate::peers::Step;
 use crate::probe::Probe;
 use crate::shard::{Node, local};
-use gramme_core::codec::encode_record;
+use crate::store::StoredRecord;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};
 use gramme_wire::PeerRequest;
@@ -23,11 +23,11 @@ pub(crate) fn repair(
     merged: &Record,
     stale: Vec<(NodeId, Frontier)>,
 ) {
-    let record = encode_record(merged);
-    let bytes = record.len() * stale.len();
+    let bytes = (merged.content_bytes() + RECORD_BYTES) * stale.len();
     if !node.0.repairs.borrow_mut().begin(key, bytes) {
         return node.0.env.probe(Probe::RepairSpared);
     }
+    let record = StoredRecord::new(merged).encoded;
     let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
     let mut gather = node.0.routes.open(partition, deadline);
     for (home, stamp) in stale {
@@ -35,7 +35,7 @@ pub(crate) fn repair(
         let body = PeerRequest::merge(key, record, None, stamp);
         node.0.env.probe(Probe::ReadRepair);
         if home == node.id() {
-            local::merge_here(node, partition, body, gather.ask_here(home));
+            local::merge_here(node, home, partition, body, gather.ask_here(home));
         } else {
             gather.ask(home, body);
         }
@@ -47,3 +47,6 @@ pub(crate) fn repair(
         node.0.repairs.borrow_mut().end(&key, bytes);
     });
 }
+
+/// About what a record takes beside its contents.
+const RECORD_BYTES: usize = 256;

@@ -26,16 +26,19 @@ pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Re
     if let Some(broken) = record.siblings().iter().find(|sibling| !sibling.verifies()) {
         return Err(Failure::invalid(format!("the value of {} fails its checksum", broken.dot)));
     }
+    if record.summaries().next().is_some() {
+        return Err(Failure::invalid("the record lacks the elements of its collection"));
+    }
     let partition = node.partition_of(&restore.key);
     let gather = node.0.routes.open(partition, deadline);
     let quorum = Quorums::new(&live, partition, Need { nodes: need, homes: 0 });
-    let parts = (partition, restore.key, Sent::whole(restore.record));
+    let parts = (partition, restore.key, Sent::as_it_is(restore.record));
     let is_home = live.is_home(partition, node.id());
     let counted = (live, quorum);
     let mut spread = Spread::new(node, parts, gather, counted, false, Explain::new(node, false));
     if is_home {
         let own = spread.gather.ask_here(node.id());
-        local::merge_here(node, partition, spread.merge(None, Frontier::none()), own);
+        local::merge_here(node, node.id(), partition, spread.merge(None, Frontier::none()), own);
     }
     spread.ask_homes(false, &Frontier::none());
     loop {

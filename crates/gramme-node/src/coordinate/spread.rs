@@ -18,7 +18,6 @@ use crate::replica::Sent;
 use crate::request::Health;
 use crate::shard::Node;
 use crate::shard::state::Asked;
-use crate::store::StoredRecord;
 use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Verdict};
 use gramme_wire::{PeerReply, PeerRequest, Reason};
@@ -31,10 +30,6 @@ pub(super) struct Spread {
     partition: PartitionId,
     key: Key,
     sent: Sent,
-    /// The same record with all its elements, if `sent` lacks them.
-    whole: Option<Rc<StoredRecord>>,
-    /// The home for which each fallback was asked to keep the record.
-    kept_for: Vec<(NodeId, NodeId)>,
     /// The layouts by which the answers are counted.
     live: Rc<Live>,
     /// The frontier that this node vouches for. It is sent with the record.
@@ -71,8 +66,6 @@ impl Spread {
             partition,
             key,
             sent,
-            whole: None,
-            kept_for: Vec::new(),
             live,
             stamp: Frontier::none(),
             stale: Vec::new(),
@@ -85,12 +78,6 @@ impl Spread {
             buffered,
             explain,
         }
-    }
-
-    /// Lets nodes have the whole record if they do not know the one on which it is built.
-    pub(super) fn with_whole(self, stored: &Rc<StoredRecord>) -> Spread {
-        let whole = Some(stored).filter(|_| !self.sent.changes.is_empty()).cloned();
-        Spread { whole, ..self }
     }
 
     /// Asks all other homes at once. If this node has made the write as a fallback, it takes the place of the home that
@@ -234,16 +221,6 @@ impl Spread {
             self.seats.has(from);
             return;
         }
-        if let (Answer::Said(PeerReply::Unknown), Some(whole)) = (&answer, &self.whole) {
-            // The node was away, and does not know the record on which this one is built.
-            let changes = std::mem::replace(&mut self.sent, Sent::whole(whole.whole()));
-            let hint_for =
-                self.kept_for.iter().find(|(fallback, _)| *fallback == from).map(|(_, home)| *home);
-            let stamp = if hint_for.is_some() { Frontier::none() } else { self.stamp.clone() };
-            self.gather.ask(from, self.merge(hint_for, stamp));
-            self.sent = changes;
-            return;
-        }
         if self.is_stale(from, &answer) {
             self.explain
                 .line(|| format!("{} goes by another layout", describe(&self.node, self.partition, from)));
@@ -314,7 +291,6 @@ impl Spread {
             self.node.0.env.probe(Probe::HintAsked);
             self.seats.ask_fallback(home, fallback, self.patience_with(fallback));
             self.quorum.asked(fallback);
-            self.kept_for.push((fallback, home));
             self.gather.ask(fallback, self.merge(Some(home), Frontier::none()));
             self.explain.line(|| {
                 format!(

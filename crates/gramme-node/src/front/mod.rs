@@ -15,7 +15,7 @@ use crate::coordinate;
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::heal::trees::{self, repair};
-use crate::heal::{closing, exchange, handoff, mend, reclaim};
+use crate::heal::{closing, exchange, handoff, mend, reclaim, unite};
 use crate::peers::Came;
 use crate::request::{Call, Request, Response};
 use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
@@ -67,6 +67,7 @@ impl Node {
             self.0.env.spawn("exchange", exchange::for_ever(self.clone()));
         }
         self.0.env.spawn("reclaim", reclaim::for_ever(self.clone()));
+        self.0.env.spawn("unite", unite::for_ever(self.clone()));
         self.0.env.spawn("closing", closing::for_ever(self.clone()));
         if self.0.options.shard == 0 {
             self.0.env.spawn("cluster gossip", cluster_gossip::for_ever(self.clone()));

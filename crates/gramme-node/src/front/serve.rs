@@ -10,8 +10,8 @@ use crate::heal::{closing, exchange, handoff};
 use crate::peers::{Came, refused};
 use crate::probe::Probe;
 use crate::ring::{bucket_gossip, cluster_gossip, commit, steps};
-use crate::shard::local::{changed_since, holds, merge_here, read, rows_here, stored, take_over};
-use crate::shard::{Node, now_or_later};
+use crate::shard::local::{holds, merge_here, read, rows_here, stored, take_over};
+use crate::shard::{Node, fetch, now_or_later};
 use gramme_core::limits::SERVED_MAX;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::{Digest, Message, PeerReply, PeerRequest, PullOf, Put, Reason, TreeRoot};
@@ -42,25 +42,21 @@ pub(crate) fn serve(
         {
             answer(refused(Reason::TooLate))
         }
-        PeerRequest::Read { ref key, have: Some(have), summary }
+        PeerRequest::Read { ref key, have: Some(have), base }
             if let Some(batch) = holds(node, partition, key, have) =>
         {
             let (node, key) = (node.clone(), key.clone());
             node.clone().0.store.when_durable(batch, move |fate| match fate {
                 Ok(()) => answer(PeerReply::Same),
-                Err(_) => serve_read(&node, partition, key, summary, answer),
+                Err(_) => serve_read(&node, partition, key, base, answer),
             });
         }
-        PeerRequest::Read { ref key, have: Some(have), summary: true }
-            if let Some((changed, batch)) = changed_since(node, partition, key, have) =>
-        {
-            let (node, key) = (node.clone(), key.clone());
-            node.clone().0.store.when_durable(batch, move |fate| match fate {
-                Ok(()) => answer(changed),
-                Err(_) => serve_read(&node, partition, key, true, answer),
-            });
+        PeerRequest::Read { key, base, .. } => serve_read(node, partition, key, base, answer),
+        PeerRequest::Fetch { key, state, wanted } => {
+            later(node, "give elements", answer, async move |node| {
+                fetch::give(node, partition, &key, state, &wanted).await
+            })
         }
-        PeerRequest::Read { key, summary, .. } => serve_read(node, partition, key, summary, answer),
         PeerRequest::Merge { fence, .. } if is_fenced(node, from, fence) => {
             answer(refused(Reason::StaleLayout))
         }
@@ -72,7 +68,7 @@ pub(crate) fn serve(
         }
         PeerRequest::Merge { .. } => {
             let answer = closing::taught(node, from, partition, answer);
-            merge_here(node, partition, request, answer);
+            merge_here(node, from, partition, request, answer);
         }
         PeerRequest::Forward { put } => {
             let came = Came { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from) };
@@ -152,10 +148,10 @@ fn serve_read(
     node: &Node,
     partition: PartitionId,
     key: Key,
-    summary: bool,
+    base: Option<u64>,
     answer: impl FnOnce(PeerReply) + 'static,
 ) {
-    later(node, "read", answer, async move |node| read(node, partition, &key, summary).await)
+    later(node, "read", answer, async move |node| read(node, partition, &key, base).await)
 }
 
 /// Answers a request that may have to wait for the disk. Refuses it if too many requests are waiting already.

@@ -17,8 +17,8 @@ use crate::heal::{closing, exchange};
 use crate::probe::{Probe, Work};
 use crate::replica::HintStore;
 use crate::request::Health;
-use crate::shard::Node;
 use crate::shard::former::{next_page, pages_of, remove_rows};
+use crate::shard::{Node, fetch};
 use crate::store::disk;
 use crate::store::rows::{self, KIND_HINT, KIND_HINT_ELEMENT, KIND_HINT_STORE, KIND_HINTS_SINCE};
 use gramme_core::limits::{HANDOFF_MS, HINT_PULLS_MAX, OFFER_MS, OFFERS_MAX};
@@ -127,10 +127,8 @@ async fn take_own(node: &Node, partition: PartitionId, theirs: &Seen) -> Result<
                 is_whole = false;
                 continue;
             };
-            let record = node.0.store.whole(row, record).await.map_err(disk)?;
-            if !record.is_empty() {
-                replica.merge(&key, &record, &Frontier::none(), &[]).await?;
-            }
+            let hint = fetch::receive(node, node.id(), partition, &key, &record, &[]).await?;
+            replica.merge(&key, hint, &Frontier::none(), &[], || Ok(())).await?;
         }
         node.0.store.wait_all().await.map_err(disk)?;
     }

@@ -17,7 +17,7 @@ pub(crate) mod names;
 
 use crate::peers::{Answer, Step};
 use crate::probe::Probe;
-use crate::shard::Node;
+use crate::shard::{Node, fetch};
 use crate::store::rows;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
@@ -109,12 +109,13 @@ async fn held_by(
     let mut gather = node.0.routes.fan_out(peers, partition, PeerRequest::read(key.clone()), deadline);
     let mut all = Vec::with_capacity(peers.len());
     for _ in peers {
-        let Step::Answer(_, Answer::Said(answer)) = gather.next(deadline).await else { return None };
+        let Step::Answer(from, Answer::Said(answer)) = gather.next(deadline).await else { return None };
         let PeerReply::Read { complete: is_complete, record, frontier } = answer else { return None };
-        let held = record.as_ref().map(decode_record).transpose().ok()?.unwrap_or_default();
+        let mut held = record.as_ref().map(decode_record).transpose().ok()?.unwrap_or_default();
         if complete && !is_complete || held.siblings().iter().any(|sibling| !sibling.verifies()) {
             return None;
         }
+        fetch::complete(node, from, partition, key, &mut held, &[], |_| true).await.ok()?;
         all.push((held, frontier));
     }
     Some(all)

@@ -32,13 +32,13 @@ use gramme_storage::EngineError;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// Removes what is deleted or has expired, for as long as the shard lives. Large collections are tidied in the same rounds.
+/// Removes what is deleted or has expired, for as long as the shard lives. Large collections leave the memory in the same rounds.
 pub(crate) async fn for_ever(node: Node) {
     let mut round = 0;
     loop {
         node.rest(RECLAIM_MS).await;
         round += 1;
-        super::unite::round(&node).await;
+        node.0.store.expire_states();
         if round % (COLLECTION_IDLE_MS / RECLAIM_MS) as u32 == 0 {
             node.0.store.age_collections();
         }

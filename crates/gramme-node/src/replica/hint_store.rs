@@ -3,6 +3,7 @@
 
 use crate::probe::Probe;
 use crate::replica::Replica;
+use crate::store::element_bytes;
 use crate::store::large::changed_elements;
 use crate::store::{BatchId, StoredRecord, rows};
 use bytes::Bytes;
@@ -151,11 +152,11 @@ impl Replica {
     /// is for, or none if the hint cannot be read.
     pub(crate) fn remember(&self, row: &Bytes, value: &Bytes) -> Vec<NodeId> {
         let hint = rows::decode_hint(value);
-        let elements = hint.as_ref().ok().and_then(|(_, record, _)| Some(record.large_collection()?.bytes()));
+        let elements = hint.as_ref().map_or(0, |(_, record, _)| element_bytes(record));
         let HintUsage { rows, bytes, changes } = self.usage.get();
         self.usage.set(HintUsage {
             rows: rows + 1,
-            bytes: bytes + (row.len() + value.len()) as u64 + elements.unwrap_or(0),
+            bytes: bytes + (row.len() + value.len() + elements) as u64,
             changes,
         });
         match hint {
@@ -178,7 +179,7 @@ impl Replica {
 
     /// Adds the removal of one hint to the batch being filled.
     pub(crate) fn drop_hint(&self, row: &Bytes, before: &StoredRecord) -> Result<BatchId, EngineError> {
-        let elements = changed_elements(row, before.record(), &Record::new());
+        let elements = changed_elements(row, before, &Record::new());
         let batch = self.store.remove(row.clone(), elements)?;
         let HintUsage { rows, bytes, changes } = self.usage.get();
         let bytes = bytes.saturating_sub(before.row_bytes(row) as u64);

@@ -3,9 +3,10 @@
 //! Refuses a record if one of its values fails its checksum, and drops copies that arrive too late
 //! (`docs/protocol.md#late-copies`).
 
+use crate::env::Env;
 use crate::probe::Probe;
 use crate::replica::{Replica, Role, check_clock, united};
-use crate::store::large::{changed_elements, is_summary};
+use crate::store::large::changed_elements;
 use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
@@ -24,20 +25,8 @@ pub(crate) struct Merged {
 impl Replica {
     /// Merges a record from another node into the stored one, and returns the batch that has the merged record. `stamp`
     /// is the sender's frontier. If this replica is a fallback, `hint_for` names the homes for which it keeps the
-    /// record.
+    /// record. First calls `may`, after the last wait, and merges nothing if `may` refuses.
     pub(crate) async fn merge(
-        &self,
-        key: &Key,
-        encoded: &Bytes,
-        stamp: &Frontier,
-        hint_for: &[NodeId],
-    ) -> Result<Merged, Reason> {
-        self.merge_read(key, self.receive(encoded)?, stamp, hint_for, || Ok(())).await
-    }
-
-    /// Like [`Replica::merge`], for a record that was decoded already. First calls `may`, after the last wait, and merges nothing
-    /// if `may` refuses.
-    pub(crate) async fn merge_read(
         &self,
         key: &Key,
         incoming: StoredRecord,
@@ -70,6 +59,10 @@ impl Replica {
         if joined.heal(&admitted) {
             self.env.probe(Probe::Healed);
         }
+        if joined.summaries().next().is_some() {
+            // The caller has left out elements, because this replica had seen their write. It has let that record go since.
+            return Err(Reason::Unavailable);
+        }
         let collapsed = joined.collapse_retries().then(|| self.next_dot());
         if let Some(dot) = collapsed {
             joined = joined.with_event(dot);
@@ -88,7 +81,7 @@ impl Replica {
             self.env.probe(Probe::SiblingsJoined);
         }
         let joined = self.leaner(joined, local.record());
-        let is_as_sent = joined == *incoming.record() && joined.large_collection().is_none();
+        let is_as_sent = joined == *incoming.record() && joined.large_collections().next().is_none();
         let mut stored = if is_as_sent { incoming } else { StoredRecord::new(&joined) };
         stored.hint_for = homes;
         let batch = self.append(row, &local, Rc::new(stored), &joined, fresh).map_err(disk)?;
@@ -115,7 +108,7 @@ impl Replica {
         }
         let mut elements: BTreeMap<_, _> =
             self.store.without_elements(&row).await.map_err(disk)?.into_iter().collect();
-        elements.extend(changed_elements(&row, &Record::new(), record));
+        elements.extend(changed_elements(&row, &StoredRecord::default(), record));
         self.renew().map_err(disk)?;
         self.follow(record);
         let fresh = self.note_seen(record.siblings().iter().map(|sibling| sibling.dot));
@@ -128,24 +121,6 @@ impl Replica {
         self.store.mended(&row);
         self.env.probe(Probe::Mended);
         Ok(())
-    }
-
-    /// Copies a record from another node out of the socket buffer and decodes it. Refuses a record if one of its values
-    /// fails its checksum.
-    pub(crate) fn receive(&self, encoded: &Bytes) -> Result<StoredRecord, Reason> {
-        let own = Bytes::copy_from_slice(encoded);
-        let refused = |what: String| {
-            self.env.probe(Probe::Corrupt);
-            Reason::Invalid(format!("a peer sent a record that cannot be stored: {what}"))
-        };
-        let record = decode_record(&own).map_err(|bad| refused(bad.to_string()))?;
-        if is_summary(&own) {
-            return Err(refused("its elements are missing".to_string()));
-        }
-        match record.siblings().iter().find(|sibling| !sibling.verifies()) {
-            Some(sibling) => Err(refused(format!("the value of {} fails its checksum", sibling.dot))),
-            None => Ok(StoredRecord::decoded(record, own, Vec::new())),
-        }
     }
 
     /// Checks whether a peer's record has writes that this replica named under its present incarnation and does not
@@ -161,5 +136,20 @@ impl Replica {
             }
         }
         Ok(())
+    }
+}
+
+/// Copies a record from another node out of the socket buffer and decodes it. Refuses a record if one of its values
+/// fails its checksum.
+pub(crate) fn receive(env: &Env, encoded: &Bytes) -> Result<StoredRecord, Reason> {
+    let own = Bytes::copy_from_slice(encoded);
+    let refused = |what: String| {
+        env.probe(Probe::Corrupt);
+        Reason::Invalid(format!("a peer sent a record that cannot be stored: {what}"))
+    };
+    let record = decode_record(&own).map_err(|bad| refused(bad.to_string()))?;
+    match record.siblings().iter().find(|sibling| !sibling.verifies()) {
+        Some(sibling) => Err(refused(format!("the value of {} fails its checksum", sibling.dot))),
+        None => Ok(StoredRecord::decoded(record, own, Vec::new())),
     }
 }

@@ -42,7 +42,7 @@ mod watched;
 pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
 pub(crate) use hint_store::{HintStore, Keeping};
 pub(crate) use hints::HintStores;
-pub(crate) use merge::Merged;
+pub(crate) use merge::{Merged, receive};
 pub(crate) use put::{Minted, Sent};
 pub(crate) use reclaim::Look;
 pub(crate) use trees::Trees;
@@ -225,7 +225,7 @@ impl Replica {
         let is_new = before.encoded.is_empty();
         let replaced = if is_new { 0 } else { before.row_bytes(&row) as u64 };
         let written = stored.row_bytes(&row) as u64;
-        let elements = changed_elements(&row, before.record(), after);
+        let elements = changed_elements(&row, before, after);
         let batch = self.store.append(row, stored, elements)?;
         let HintUsage { rows, bytes, changes } = self.usage.get();
         self.usage.set(HintUsage {
@@ -269,7 +269,7 @@ impl Replica {
             others.extend(trees.changed(self.partition, &key, before.record(), after));
         }
         let others = others.into_iter().map(|(row, value)| (row, Some(value)));
-        Ok(others.chain(changed_elements(row, before.record(), after)).collect())
+        Ok(others.chain(changed_elements(row, before, after)).collect())
     }
 
     /// Returns the reason for refusing a request because a record of this replica cannot be read or written.

@@ -8,8 +8,8 @@ use crate::replica::{Replica, Role, check_clock, united};
 use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::codec::{Mark, mark_of};
-use gramme_core::collection::{self, To, Unchanged, elements_of};
+use gramme_core::codec::{Mark, Writer, mark_of};
+use gramme_core::collection::{self, Changes, Elements, To, Unchanged, elements_of};
 use gramme_core::counter::{self, Change};
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
@@ -19,11 +19,11 @@ use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling
 use gramme_storage::EngineError;
 use gramme_wire::{Put, Reason};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// A write that was added to a batch of the store. The write is durable once `batch` is.
 pub(crate) struct Minted {
     pub(crate) dot: Dot,
-    pub(crate) stored: Rc<StoredRecord>,
     pub(crate) batch: BatchId,
     pub(crate) sent: Sent,
     /// The client's context after the write.
@@ -37,27 +37,31 @@ pub(crate) struct Minted {
 /// What the other homes get of a write.
 #[derive(Clone)]
 pub(crate) struct Sent {
-    /// The whole record, or one with the summary of a large collection.
+    /// The record. It has summaries in place of large collections, unless the write has made the first one.
     pub(crate) record: Bytes,
     /// The record on which this one is built, if it had one sibling.
     pub(crate) after: Option<Mark>,
-    /// What has changed in the collection since then; empty if `record` is whole.
+    /// What the write has changed in a large collection.
     pub(crate) changes: Bytes,
 }
 
 impl Sent {
     fn of(stored: &StoredRecord, before: &StoredRecord) -> Sent {
-        let after = mark_of(&before.encoded);
-        match (stored.large_collection(), before.large_collection()) {
-            (Some(new), Some(old)) => {
-                Sent { record: stored.encoded.clone(), after, changes: new.changes_since(old) }
-            }
-            _ => Sent { after, ..Sent::whole(stored.whole()) },
+        let (after, mut changes) = (mark_of(&before.encoded), Writer::new());
+        let olds: Vec<&Arc<Elements>> = before.large_collections().collect();
+        for new in stored.large_collections().filter(|new| !olds.contains(new)) {
+            let nearest = match olds[..] {
+                [] => return Sent { after, ..Sent::as_it_is(stored.whole()) },
+                [one] => Some(one),
+                _ => olds.iter().copied().min_by_key(|old| new.differences(old).count()),
+            };
+            nearest.into_iter().for_each(|old| Changes::write(&mut changes, old, new, usize::MAX));
         }
+        Sent { record: stored.encoded.clone(), after, changes: changes.into_bytes() }
     }
 
-    /// Sends a whole record, whatever the other homes hold.
-    pub(crate) fn whole(record: Bytes) -> Sent {
+    /// Sends a record, whatever the other homes hold.
+    pub(crate) fn as_it_is(record: Bytes) -> Sent {
         Sent { record, after: None, changes: Bytes::new() }
     }
 }
@@ -256,7 +260,7 @@ impl Replica {
         let stored = Rc::new(stored);
         let batch = self.append(row, local, stored.clone(), &record, [dot.incarnation]).map_err(disk)?;
         let (sent, context) = (Sent::of(&stored, local), self.context_after(&saw, &record, dot));
-        Ok(Minted { dot, stored, batch, sent, context, siblings: record.siblings().len(), number: None })
+        Ok(Minted { dot, batch, sent, context, siblings: record.siblings().len(), number: None })
     }
 
     /// Whether this copy has all that the client of a context has seen of the key.
@@ -275,15 +279,15 @@ impl Replica {
         })
     }
 
-    fn adopt(&self, put: &Put, row: &Bytes, local: &Rc<StoredRecord>) -> Option<Minted> {
+    fn adopt(&self, put: &Put, row: &Bytes, local: &StoredRecord) -> Option<Minted> {
         let name = put.is_named.then_some(put.request);
         let number = name.and_then(|name| counter::counted(local.record(), name, self.env.time_ms()));
         let dot = if number.is_some() { Dot::default() } else { put.made_in(local.record())? };
         let saw = put.context.clone().unwrap_or_default();
-        let (record, stored) = (local.record(), local.clone());
+        let record = local.record();
         let (context, siblings) = (self.context_after(&saw, record, dot), record.siblings().len());
-        let (sent, batch) = (Sent::whole(stored.whole()), self.store.batch_of(row));
-        Some(Minted { dot, stored, batch, sent, context, siblings, number })
+        let (sent, batch) = (Sent::as_it_is(local.encoded.clone()), self.store.batch_of(row));
+        Some(Minted { dot, batch, sent, context, siblings, number })
     }
 
     /// Returns the client's context after a write, which left `record`. `saw` is the context of the write: the client's,

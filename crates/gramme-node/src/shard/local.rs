@@ -3,36 +3,31 @@
 use crate::peers::{merge_reply, refused};
 use crate::probe::Probe;
 use crate::replica::{Merged, Replica};
-use crate::shard::{Node, now_or_later};
+use crate::shard::{Node, fetch, now_or_later};
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
-use gramme_core::codec::{Mark, decode_record, encode_record, mark_of};
-use gramme_core::limits::{LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, LOOKS_MAX};
+use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
+use gramme_core::collection::Changes;
+use gramme_core::limits::{LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, LOOKS_MAX, READ_CHANGES_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId};
 use gramme_storage::Scan;
 use gramme_wire::{Entry, PeerReply, PeerRequest, Reason};
 use std::rc::Rc;
 
 /// Reads what this node holds of a key: home data, or its hints if it is a fallback.
-/// If `summary` is set, the summary of a large collection will do.
+/// `base` is the checksum of a state of a large collection that the reader has.
 pub(crate) async fn read(
     node: &Node,
     partition: PartitionId,
     key: &Key,
-    summary: bool,
+    base: Option<u64>,
 ) -> Result<PeerReply, Reason> {
     let (encoded, frontier, complete) = match node.home(partition) {
         Some(replica) => {
             let row = replica.row(key);
-            let look = async || {
-                let encoded =
-                    node.0.store.durable_bytes(&row).await.map_err(|cause| replica.refusal(cause))?;
-                if summary {
-                    return Ok(encoded);
-                }
-                node.0.store.whole(&row, encoded).await.map_err(|cause| replica.refusal(cause))
-            };
+            let look =
+                async || node.0.store.durable_bytes(&row).await.map_err(|cause| replica.refusal(cause));
             let (encoded, frontier) = at_one_frontier(node, &replica, look).await?;
             (encoded, frontier, node.is_complete(&replica))
         }
@@ -40,12 +35,17 @@ pub(crate) async fn read(
             let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
             // A former home answers with the data that it still has, as a fallback answers with its hints.
             let encoded = match hints.or_else(|| node.former_home(partition)) {
-                Some(replica) => replica.read(key).await.map_err(disk)?.whole(),
+                Some(replica) => replica.read(key).await.map_err(disk)?.encoded.clone(),
                 None => Bytes::new(),
             };
             (encoded, Frontier::none(), false)
         }
     };
+    if let Some(changes) =
+        base.filter(|_| complete).and_then(|base| changed_since(node, partition, key, &encoded, base))
+    {
+        return Ok(PeerReply::Changed { record: encoded, changes, frontier });
+    }
     let record = (!encoded.is_empty()).then_some(encoded);
     Ok(PeerReply::Read { complete, record, frontier })
 }
@@ -85,46 +85,43 @@ pub(crate) fn read_here(
     node: &Node,
     partition: PartitionId,
     key: &Key,
-    summary: bool,
     answer: impl FnOnce(PeerReply) + 'static,
 ) {
     let key = key.clone();
     now_or_later(node, "read here", async move |node| {
-        answer(read(&node, partition, &key, summary).await.unwrap_or_else(refused))
+        answer(read(&node, partition, &key, None).await.unwrap_or_else(refused))
     });
 }
 
 /// Joins a record with what this node holds. Answers once that is durable, or at once if the write is buffered.
-/// `request` is a [`PeerRequest::Merge`].
+/// `request` is a [`PeerRequest::Merge`] of the node `from`.
 pub(crate) fn merge_here(
     node: &Node,
+    from: NodeId,
     partition: PartitionId,
     request: PeerRequest,
     answer: impl FnOnce(PeerReply) + 'static,
 ) {
-    now_or_later(node, "merge", async move |node| merge(&node, partition, request, answer).await);
+    now_or_later(node, "merge", async move |node| merge(&node, from, partition, request, answer).await);
 }
 
 async fn merge(
     node: &Node,
+    from: NodeId,
     partition: PartitionId,
     request: PeerRequest,
     answer: impl FnOnce(PeerReply) + 'static,
 ) {
-    let PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes } = request else {
+    let PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, changes, .. } = request else {
         return answer(refused(Reason::Invalid("a merge was expected".to_string())));
     };
     let key = key.detached();
-    let changed = match after.filter(|_| !changes.is_empty()) {
-        None => None,
-        Some(after) => {
-            let kind = if node.home(partition).is_some() { KIND_DATA } else { KIND_HINT };
-            match node.0.store.changed(&rows::key_row(partition, kind, &key), &record, after, &changes).await
-            {
-                None => return answer(PeerReply::Unknown),
-                changed => changed,
-            }
-        }
+    if node.home(partition).is_none() && hint_for.is_none() {
+        return answer(refused(Reason::Unsuitable));
+    }
+    let incoming = match fetch::receive(node, from, partition, &key, &record, &changes).await {
+        Ok(incoming) => incoming,
+        Err(reason) => return answer(refused(reason)),
     };
     let merged = match (node.home(partition), hint_for) {
         // A home stores the record as its own data, even if the sender meant it as a hint for another home.
@@ -132,12 +129,9 @@ async fn merge(
             // Layouts may have changed while the merge waited for the row's lock.
             let is_stale = || fence > 0 && fence < node.live().fence();
             let may = || if is_stale() { Err(Reason::StaleLayout) } else { Ok(()) };
-            match changed.map_or_else(|| replica.receive(&record), Ok) {
-                Ok(incoming) => replica.merge_read(&key, incoming, &stamp, &[], may).await,
-                Err(refusal) => Err(refusal),
-            }
+            replica.merge(&key, incoming, &stamp, &[], may).await
         }
-        (None, Some(home)) => keep_hint(node, partition, &key, &record, changed, home).await,
+        (None, Some(home)) => keep_hint(node, partition, &key, incoming, home).await,
         (None, None) => Err(Reason::Unsuitable),
     };
     match merged {
@@ -174,21 +168,25 @@ pub(crate) fn holds(node: &Node, partition: PartitionId, key: &Key, have: Mark) 
     (mark_of(&own) == Some(have)).then_some(batch)
 }
 
-/// Returns what is different from a reader's state of a large collection, if this is a home whose copy is complete and that knows
-/// the state. Also returns the batch that must be durable before the node says so.
-pub(crate) fn changed_since(
+/// Returns how the large collections of a record differ from a reader's state, if this node knows that state and they differ little.
+fn changed_since(
     node: &Node,
     partition: PartitionId,
     key: &Key,
-    have: Mark,
-) -> Option<(PeerReply, BatchId)> {
-    let replica = node.home(partition).filter(|home| node.is_complete(home))?;
-    let row = replica.row(key);
-    let before = node.0.store.state(&row, have)?;
-    let (own, batch) = node.0.store.at_hand_to_show(&row)?;
-    let changes = own.large_collection()?.changes_since(before.large_collection()?);
-    let frontier = node.vouched(&replica);
-    Some((PeerReply::Changed { record: own.encoded.clone(), changes, frontier }, batch))
+    encoded: &Bytes,
+    base: u64,
+) -> Option<Bytes> {
+    let row = rows::key_row(partition, KIND_DATA, key);
+    let (before, mut changes) = (node.0.store.state(&row, base)?, Writer::new());
+    for (_, summary) in decode_record(encoded).ok()?.summaries().filter(|(_, it)| it.checksum() != base) {
+        Changes::write(
+            &mut changes,
+            &before,
+            &*node.0.store.state(&row, summary.checksum())?,
+            READ_CHANGES_MAX,
+        );
+    }
+    (!changes.is_empty()).then(|| changes.into_bytes())
 }
 
 /// Stores a record in place of the one that this home has, if it is built on that one. Otherwise the two must be joined.
@@ -217,18 +215,18 @@ async fn keep_hint(
     node: &Node,
     partition: PartitionId,
     key: &Key,
-    record: &Bytes,
-    changed: Option<StoredRecord>,
+    incoming: StoredRecord,
     home: NodeId,
 ) -> Result<Merged, Reason> {
     let live = node.live();
     if partition.0 as usize >= live.partitions() || !live.is_home(partition, home) {
         return Err(Reason::Unsuitable);
     }
-    let keeping = node.0.hints.keep(partition, key.as_bytes().len() + record.len()).await?;
-    let (replica, stamp) = (keeping.replica(), Frontier::none());
-    let incoming = changed.map_or_else(|| replica.receive(record), Ok)?;
-    let merged = replica.merge_read(key, incoming, &stamp, &[home], || Ok(())).await?;
+    let held = node.0.store.at_hand(&rows::key_row(partition, KIND_HINT, key));
+    let elements = incoming.element_bytes().saturating_sub(held.map_or(0, |held| held.element_bytes()));
+    let keeping =
+        node.0.hints.keep(partition, key.as_bytes().len() + incoming.encoded.len() + elements).await?;
+    let merged = keeping.replica().merge(key, incoming, &Frontier::none(), &[home], || Ok(())).await?;
     keeping.wanted_by([home]);
     node.0.env.probe(Probe::HintStored);
     Ok(merged)

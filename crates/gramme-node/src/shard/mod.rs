@@ -15,6 +15,7 @@
 //! Invariant: a partition's records change only on the shard that owns it, one row at a time. A write is durable
 //! before this node acknowledges it, unless it is buffered.
 
+pub(crate) mod fetch;
 pub(crate) mod former;
 mod known;
 mod listen;
@@ -37,7 +38,8 @@ use crate::peers::{Detector, Once, Pulse, Routes, Transit};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
-    Audits, ClusterGossip, Exchange, FormerHome, Holes, LayoutSwitch, Plain, Repairs, RingChange, Transfers,
+    Audits, ClusterGossip, Exchange, Fetches, FormerHome, Holes, LayoutSwitch, Plain, Repairs, RingChange,
+    Transfers,
 };
 use crate::signal::Signal;
 use crate::store::Store;
@@ -94,6 +96,7 @@ pub(crate) struct Inner {
     pub(crate) directory: Cell<DataState>,
     pub(crate) hedges: Cell<u64>,
     pub(crate) exchange: Exchange,
+    fetches: Fetches,
     pub(crate) repairs: RefCell<Repairs>,
     admission: Rc<Admission>,
     pub(crate) disk_stalls: Cell<bool>,

@@ -132,6 +132,7 @@ impl Node {
             pulse,
             hedges: Cell::new(0),
             exchange: Exchange::default(),
+            fetches: Default::default(),
             repairs: RefCell::default(),
             admission,
             disk_stalls: Cell::new(false),

@@ -1,9 +1,8 @@
 //! Finds records that are in memory, for requests that do not wait.
 
-use super::large::is_summary;
+use super::large::has_summary;
 use super::{BatchId, Store, StoredRecord};
 use bytes::Bytes;
-use gramme_core::codec::mark_of;
 use std::rc::Rc;
 
 impl Store {
@@ -26,7 +25,7 @@ impl Store {
             return Some(found);
         }
         let stored = match self.env.engine().at_hand(row)? {
-            Some(bytes) if is_summary(&bytes) => return Some((self.state(row, mark_of(&bytes)?)?, 0)),
+            Some(bytes) if has_summary(&bytes) => return None,
             Some(bytes) => self.decode(row, bytes).ok()?,
             None => StoredRecord::default(),
         };

@@ -2,8 +2,6 @@
 //! changed their records, or when a scan read them. This costs a write nothing, since few records have several values.
 
 use bytes::Bytes;
-use gramme_core::collection::elements_of;
-use gramme_core::limits::COLLECTION_ROW_BYTES_MAX;
 use gramme_core::{Content, Record};
 use std::collections::BTreeMap;
 
@@ -33,8 +31,7 @@ impl Conflicts {
 
     /// Notes a row if its record has a large collection and other siblings. Returns whether it has.
     pub(crate) fn note_divided(&mut self, row: &Bytes, record: &Record) -> bool {
-        let is_large = |sibling| elements_of(sibling).is_some_and(|it| it.bytes() > COLLECTION_ROW_BYTES_MAX);
-        let is_divided = record.siblings().len() > 1 && record.siblings().iter().any(is_large);
+        let is_divided = record.siblings().len() > 1 && record.large_collections().next().is_some();
         if is_divided && self.divided.len() < CONFLICTS_MAX {
             self.divided.entry(Bytes::copy_from_slice(row)).or_default();
         }

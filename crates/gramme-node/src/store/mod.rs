@@ -35,11 +35,11 @@ mod watched;
 use cache::{ByRow, Cache};
 pub(crate) use conflicts::Conflicts;
 use disk_pulse::DiskPulse;
-use large::{Large, READS_MAX};
+use large::Large;
 pub(crate) use pages::Pages;
 pub(crate) use recent::Recent;
 use stored_record::is_hint;
-pub(crate) use stored_record::{RowLock, StoredRecord};
+pub(crate) use stored_record::{RowLock, StoredRecord, element_bytes};
 use watched::Watched;
 
 use crate::admission::Admission;
@@ -48,6 +48,7 @@ use crate::signal::Signal;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use gramme_core::codec::{BadBytes, check_record, decode_record};
+use gramme_core::limits::LOOKS_MAX;
 use gramme_core::{PartitionId, Record};
 use gramme_storage::{Batch, EngineError};
 use gramme_wire::Reason;
@@ -109,8 +110,6 @@ struct State {
     filling_since: Mono,
     cache: Cache,
     large: Large,
-    /// The same for collections of which this node is no home.
-    borrowed: Large,
     locks: ByRow<VecDeque<oneshot::Sender<RowLock>>>,
     broken: Option<EngineError>,
     /// Whether the disk has refused a batch. If so, the batch with the number `durable + 1` and all later ones wait.
@@ -135,7 +134,6 @@ impl Store {
             overlay: ByRow::with_hasher(FixedState::with_seed(seed)),
             cache: Cache::new(cache_bytes, seed),
             large: Large::new(seed, cache_bytes),
-            borrowed: Large::new(seed, cache_bytes),
             locks: ByRow::with_hasher(FixedState::with_seed(seed)),
             ..State::default()
         };
@@ -288,9 +286,9 @@ impl Store {
         others: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
     ) -> Result<BatchId, EngineError> {
         let batch = self.change_plain(others.into_iter().chain([(row.clone(), value)]))?;
-        self.note_change(&row, &stored);
         self.watched.borrow().changed(&row);
         let mut state = self.state.borrow_mut();
+        state.large.note_change(&row, &stored, || self.env.now());
         state.cache.remove(&row);
         let may_show = state.overlay.get(&row).is_none_or(|before| before.shows);
         state.overlay.insert(row, Unsynced { batch, stored, may_show, shows: false });
@@ -417,19 +415,18 @@ impl Store {
                 None => StoredRecord::default(),
                 Some(bytes) => self.decode(row, bytes)?,
             };
-            let Some(stored) = self.complete(row, stored).await? else {
-                // A change of the collection was on its way.
-                let changes = self.state.borrow().overlay.contains_key(row);
-                if !changes && self.state.borrow().durable == started_at {
-                    return Err(self.damaged(row, "a collection whose elements do not add up".to_string()));
+            if let Some(len) = stored.record().summaries().map(|(_, summary)| summary.len()).max() {
+                match self.load(row, len).await? {
+                    Some(whole) => return Ok(whole),
+                    None => _ = self.once_durable(row).await?,
                 }
-                self.once_durable(row).await?;
                 continue;
-            };
+            }
+            let stored = Rc::new(stored);
             let mut state = self.state.borrow_mut();
             // Caches the row only if no batch became durable while the engine was reading: otherwise the value may be out
             // of date.
-            if state.durable == started_at && !state.overlay.contains_key(row) && !stored.is_large {
+            if state.durable == started_at && !state.overlay.contains_key(row) {
                 let cost = stored.cost_bytes(row);
                 state.cache.insert(row.clone(), stored.clone(), cost);
             }
@@ -468,6 +465,9 @@ impl Store {
         self.damaged(row, format!("a record of {} bytes: {bad}", bytes.len()))
     }
 }
+
+/// How often a record and its elements are read if they change meanwhile.
+const READS_MAX: usize = 4 * LOOKS_MAX;
 
 /// Returns the reason for refusing a request that failed with this engine error.
 pub(crate) fn disk(cause: EngineError) -> Reason {

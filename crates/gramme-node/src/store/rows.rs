@@ -7,12 +7,13 @@ use crate::data_state::{DataState, HomeCopy};
 use bytes::Bytes;
 use gramme_core::closed::{End, read_end, write_end};
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, seal, unseal};
-use gramme_core::collection::{Version, Versions};
+use gramme_core::collection::rows::Row;
+use gramme_core::collection::{Version, read_versions, write_versions};
 use gramme_core::frontier::{read_frontier, write_frontier};
 use gramme_core::gossip::{Entry, Name, read_entry, write_entry};
 use gramme_core::merkle::{Tree, read_tree, write_tree};
 use gramme_core::seen::SeenRow;
-use gramme_core::{Dot, Frontier, Incarnation, Key, NodeId, PartitionId, Record, Stamp};
+use gramme_core::{Frontier, Incarnation, Key, NodeId, PartitionId, Record, Stamp};
 use gramme_storage::NODE_ROWS;
 use gramme_wire::Remembered;
 use std::collections::BTreeMap;
@@ -357,32 +358,22 @@ pub fn decode_tree(bytes: &[u8]) -> Result<Tree, BadBytes> {
     Ok(tree)
 }
 
-/// Encodes what one element of a large collection holds.
-pub fn encode_element(versions: &[Version]) -> Bytes {
-    let mut w = Writer::with_capacity(32 + versions.iter().map(|it| it.value.len()).sum::<usize>());
+/// Encodes the versions of one element in each large sibling; see [`gramme_core::collection::rows`].
+pub fn encode_element(entries: &[&[Version]]) -> Bytes {
+    let versions = entries.iter().copied().flatten();
+    let mut w = Writer::with_capacity(8 + versions.map(|it| it.value.len() + 32).sum::<usize>());
     w.u8(VERSION);
-    w.varint(versions.len() as u64);
-    for version in versions {
-        w.u64(version.dot.incarnation.0);
-        w.varint(version.dot.n);
-        w.u64(version.stamp.0);
-        w.u8(version.adds.into());
-        w.slice(&version.value);
-    }
+    entries.iter().for_each(|versions| write_versions(&mut w, versions));
     close(w)
 }
 
 /// Reads [`encode_element`] back.
-pub fn decode_element(bytes: &Bytes) -> Result<Versions, BadBytes> {
-    let mut r = unseal(bytes, VERSION)?;
-    let count = r.count_of(19)?;
-    let versions = r.list(count, |r| {
-        let dot = Dot::new(Incarnation(r.u64()?), r.varint()?);
-        let (stamp, adds) = (Stamp(r.u64()?), r.flag()?);
-        Ok(Version { dot, stamp, adds, value: Bytes::copy_from_slice(r.slice()?) })
-    })?;
-    r.end()?;
-    if versions.is_empty() { Err(BadBytes::Malformed) } else { Ok(versions.into()) }
+pub fn decode_element(bytes: &Bytes) -> Result<Row, BadBytes> {
+    let (mut r, mut entries) = (unseal(bytes, VERSION)?, Vec::with_capacity(1));
+    while r.remaining() > 0 {
+        entries.push(read_versions(&mut r)?);
+    }
+    if entries.iter().all(Vec::is_empty) { Err(BadBytes::Malformed) } else { Ok(entries) }
 }
 
 fn close(mut w: Writer) -> Bytes {

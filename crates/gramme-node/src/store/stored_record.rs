@@ -26,12 +26,9 @@ pub(crate) struct StoredRecord {
 impl StoredRecord {
     /// Encodes a record into a new buffer. So a cached record does not keep the socket buffer that it arrived in alive.
     pub(crate) fn new(record: &Record) -> StoredRecord {
-        match record.large_collection() {
+        match record.large_collections().next() {
             None => StoredRecord::sound(encode_record(record)),
-            Some(elements) => {
-                let encoded = encode_record(&record.with_elements(elements.summary()));
-                StoredRecord::large(record.clone(), encoded, Vec::new())
-            }
+            Some(_) => StoredRecord::large(record.clone(), encode_record(&record.summarized()), Vec::new()),
         }
     }
 
@@ -56,20 +53,24 @@ impl StoredRecord {
         self.decoded.get_or_init(decode)
     }
 
-    /// Returns the elements of a large collection. Does not decode other records.
-    pub(crate) fn large_collection(&self) -> Option<&Arc<Elements>> {
-        if self.is_large { self.record().large_collection() } else { None }
+    /// Returns the collections whose elements have rows of their own. Does not decode other records.
+    pub(crate) fn large_collections(&self) -> impl Iterator<Item = &Arc<Elements>> {
+        self.is_large.then(|| self.record().large_collections()).into_iter().flatten()
     }
 
-    /// Returns the record's bytes for another node, with all elements of a collection.
+    /// Returns about how many bytes the rows of the elements have.
+    pub(crate) fn element_bytes(&self) -> usize {
+        if self.is_large { element_bytes(self.record()) } else { 0 }
+    }
+
+    /// Returns the record's bytes with all elements of its collections.
     pub(crate) fn whole(&self) -> Bytes {
         if self.is_large { encode_record(self.record()) } else { self.encoded.clone() }
     }
 
     /// Returns the size of the rows that store this record: their keys and values.
     pub(crate) fn row_bytes(&self, row: &Bytes) -> usize {
-        let elements = if self.is_large { self.record().content_bytes() } else { 0 };
-        row.len() + self.value_of(row).len() + elements
+        row.len() + self.value_of(row).len() + self.element_bytes()
     }
 
     /// Returns the value of the row that stores this record. The value of a hint also names the homes that it is for.
@@ -94,8 +95,13 @@ impl StoredRecord {
     }
 }
 
+/// Returns about how many bytes the elements of a record's large collections have. Siblings share nearly all of them.
+pub(crate) fn element_bytes(record: &Record) -> usize {
+    record.large_collections().map(|elements| elements.bytes() as usize).max().unwrap_or(0)
+}
+
 /// What an element of a decoded collection takes.
-pub(super) const ELEMENT_BYTES: usize = 200;
+pub(super) const ELEMENT_BYTES: usize = 220;
 
 /// What a record takes beside its own bytes: its place in the cache's tables, the heads of its buffers, and what the
 /// buffers and the allocator round up.

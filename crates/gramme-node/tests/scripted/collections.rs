@@ -1,14 +1,14 @@
 //! Large collections: what homes store, and what they tell each other of a change.
 
+mod apart;
+
 use crate::world::*;
 use bytes::Bytes;
-use gramme_core::codec::{decode_record, encode_record};
-use gramme_core::collection::{Edit, Edits, Kind, To, elements_of};
+use gramme_core::codec::decode_record;
+use gramme_core::collection::{self, Edit, Edits, Kind, To};
 use gramme_core::{Content, Key, Record, RequestId};
-use gramme_node::DataState;
-use gramme_node::request::{Get, Request, Response, Restore};
+use gramme_node::request::{Get, Request, Response};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT};
-use gramme_storage::memory::MemoryEngine;
 use gramme_wire::{Body, PeerReply, PeerRequest, Put};
 use std::collections::BTreeMap;
 
@@ -22,11 +22,6 @@ fn edit(fields: impl Iterator<Item = u32>, text: Option<&str>, request: u128) ->
 
 fn hash() -> Key {
     Key::new("default", b"hash").expect("a sound key")
-}
-
-/// A node that throws other dice than the first, so that the two have different incarnations.
-fn second_home() -> Story {
-    Story::open(1, MemoryEngine::new(), DataState::Complete).with_a_cold_cache()
 }
 
 /// Brings what one node has said to another, and returns its answer.
@@ -59,10 +54,37 @@ fn written(first: &Story, others: &[&Story], request: Request) -> Vec<Said> {
     told
 }
 
+/// Lets these nodes hear each other until all are quiet. The others take every write and say nothing else. Returns what went between
+/// these nodes.
+fn talk(nodes: &[&Story]) -> Vec<Body> {
+    let mut all = Vec::new();
+    loop {
+        let said = nodes.iter().flat_map(|from| from.heard().into_iter().map(move |said| (*from, said)));
+        let said: Vec<(&Story, Said)> = said.collect();
+        if said.is_empty() {
+            return all;
+        }
+        for (from, said) in said {
+            match nodes.iter().find(|to| to.node.status().node == said.to) {
+                Some(to) => {
+                    deliver(&said, from, to);
+                    all.push(said.body);
+                }
+                None if matches!(word(&said.body), "merge" | "hint") => from.answers(&said, PeerReply::Merge),
+                None => {}
+            }
+        }
+    }
+}
+
+fn deliver(said: &Said, from: &Story, to: &Story) {
+    to.peer_says(from.node.status().node, said.correlation, 500_000, said.body.clone());
+}
+
 fn fields_of(record: &Record) -> BTreeMap<String, String> {
     let word = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let elements = record.siblings().iter().filter_map(elements_of);
-    elements.flat_map(|it| it.iter()).map(|(name, value)| (word(name), word(&value))).collect()
+    let elements = collection::shown(record, 0);
+    elements.iter().flat_map(|it| it.iter()).map(|(name, value)| (word(name), word(&value))).collect()
 }
 
 /// What a client of this node reads, while the other homes answer.
@@ -75,11 +97,22 @@ fn read(story: &Story, other: &Story) -> BTreeMap<String, String> {
     }
 }
 
-fn bytes_of(said: &Said) -> usize {
-    match &said.body {
-        Body::Request(PeerRequest::Merge { record, changes, .. }) => record.len() + changes.len(),
-        other => panic!("a merge: {other:?}"),
+/// Returns the bytes of the records and elements in a message.
+fn bytes_of(body: &Body) -> usize {
+    match body {
+        Body::Request(PeerRequest::Merge { record, changes, .. })
+        | Body::Reply(PeerReply::Changed { record, changes, .. }) => record.len() + changes.len(),
+        Body::Reply(PeerReply::Read { record, .. }) => record.as_ref().map_or(0, Bytes::len),
+        Body::Reply(PeerReply::Fetch { page }) => page.len(),
+        Body::Reply(PeerReply::Pull(page)) => page.pulled.iter().map(|one| one.record.len()).sum(),
+        _ => 0,
     }
+}
+
+/// Returns the record that a home has, with summaries.
+fn held(story: &Story) -> Record {
+    let row = rows(story, KIND_DATA).pop().expect("it has the hash");
+    decode_record(&row.1).expect("a record")
 }
 
 fn rows(story: &Story, kind: u8) -> Vec<(Bytes, Bytes)> {
@@ -89,12 +122,12 @@ fn rows(story: &Story, kind: u8) -> Vec<(Bytes, Bytes)> {
 #[test]
 fn a_change_of_a_large_collection_writes_and_sends_only_what_has_changed() {
     let first = Story::at_home();
-    let second = second_home();
+    let second = Story::at_second_home();
     let told = written(&first, &[&second], edit(0..500, Some("old"), 1));
-    assert!(bytes_of(&told[0]) > 10_000, "the first time everything goes out");
+    assert!(bytes_of(&told[0].body) > 10_000, "the first time everything goes out");
     assert_eq!((rows(&first, KIND_DATA).len(), rows(&first, KIND_ELEMENT).len()), (1, 500));
     let told = written(&first, &[&second], edit(7..9, Some("new"), 2));
-    assert!(bytes_of(&told[0]) < 700, "{} bytes for two fields", bytes_of(&told[0]));
+    assert!(bytes_of(&told[0].body) < 700, "{} bytes for two fields", bytes_of(&told[0].body));
     written(&first, &[&second], edit(400..500, None, 3));
     for story in [&first, &second] {
         assert!(story.world.disk.largest_row(&[0, 0, KIND_DATA]) < 400, "only the summary");
@@ -106,7 +139,7 @@ fn a_change_of_a_large_collection_writes_and_sends_only_what_has_changed() {
     let (first, second) = (first.with_a_cold_cache(), second.with_a_cold_cache());
     assert_eq!(read(&first, &second), all, "after a restart");
     let told = written(&first, &[&second], edit(0..1, Some("newer"), 4));
-    assert!(bytes_of(&told[0]) < 700, "the other home finds the record on its disk");
+    assert!(bytes_of(&told[0].body) < 700, "the other home finds the record on its disk");
     written(&first, &[&second], edit(3..500, None, 5));
     for story in [&first, &second] {
         assert_eq!(rows(story, KIND_ELEMENT).len(), 0, "a small one has one row again");
@@ -114,27 +147,11 @@ fn a_change_of_a_large_collection_writes_and_sends_only_what_has_changed() {
     assert_eq!(read(&second, &first).len(), 3);
 }
 
-#[test]
-fn a_home_that_was_away_gets_the_whole_collection() {
-    let first = Story::at_home();
-    let second = second_home();
-    written(&first, &[], edit(0..500, Some("old"), 1));
-    let put = first.asks(edit(7..8, Some("new"), 2));
-    let change = first.heard().into_iter().find(|said| said.to == first.list[1]).expect("it is told");
-    assert_eq!(bring(&change, &first, &second), PeerReply::Unknown);
-    first.answers(&change, PeerReply::Unknown);
-    let whole = first.heard().into_iter().find(|said| said.to == first.list[1]).expect("it is told again");
-    assert_eq!(bring(&whole, &first, &second), PeerReply::Merge);
-    first.answers(&whole, PeerReply::Merge);
-    put.done();
-    assert_eq!(read(&second, &first).len(), 500);
-}
-
 /// While a change is on its way, homes hold different states. A reader then needs no more than the names of these.
 #[test]
 fn a_reader_knows_the_state_that_a_change_replaces() {
     let first = Story::at_home();
-    let second = second_home();
+    let second = Story::at_second_home();
     written(&first, &[&second], edit(0..500, Some("old"), 1));
     written(&first, &[], edit(7..8, Some("new"), 2));
     let got = first.asks(Request::Get(Get::new(hash())));
@@ -166,13 +183,14 @@ fn a_reader_knows_the_state_that_a_change_replaces() {
 #[test]
 fn a_change_keeps_what_its_client_has_seen_and_its_coordinator_has_not() {
     let first = Story::at_home();
-    let second = second_home();
+    let second = Story::at_second_home();
     written(&first, &[], edit(0..4, Some("old"), 1));
     let got = first.asks(Request::Get(Get::new(hash())));
     first.heard().iter().for_each(|said| first.answers(said, bring(said, &first, &second)));
     let Response::Got(got) = got.response() else { panic!("it can be read") };
     let Request::Put(put) = edit(3..4, None, 2) else { panic!("a put") };
     let put = Box::new(Put { context: Some(got.context), ..*put });
+    second.lose(&second.list[2..3]);
     second.peer_says(first.node.status().node, 7, 900_000, PeerRequest::Forward { put });
     for said in second.heard().iter().filter(|said| said.to == first.list[0]) {
         second.answers(said, bring(said, &second, &first));
@@ -183,7 +201,7 @@ fn a_change_keeps_what_its_client_has_seen_and_its_coordinator_has_not() {
 #[test]
 fn administrators_hear_of_a_large_collection_that_changes_often_from_one_home() {
     let first = Story::at_home();
-    let second = second_home();
+    let second = Story::at_second_home();
     written(&first, &[&second], edit(0..500, Some("old"), 1));
     assert_eq!(first.node.status().busy, [], "one change is no news");
     (2..40).for_each(|n| drop(written(&first, &[&second], edit(0..1, Some("new"), n))));
@@ -206,11 +224,7 @@ fn read_from(story: &Story, home: &Story) -> (BTreeMap<String, String>, usize) {
         assert!(!asked.is_empty(), "the read goes on");
         for said in &asked {
             let answer = bring(said, story, home);
-            bytes += match &answer {
-                PeerReply::Read { record, .. } => record.as_ref().map_or(0, Bytes::len),
-                PeerReply::Changed { record, changes, .. } => record.len() + changes.len(),
-                _ => 0,
-            };
+            bytes += bytes_of(&answer.clone().into());
             story.answers(said, answer);
         }
     }
@@ -226,60 +240,17 @@ fn a_node_that_is_no_home_fetches_the_elements_once() {
     let (again, bytes) = read_from(&other, &home);
     assert!(all.len() == 500 && again == all && bytes < whole / 20, "{bytes} of {whole} bytes");
 
-    // More changes than a home keeps states, while the other node has just got one.
     (2..100).for_each(|n| drop(written(&home, &[], edit(7..8, Some("new"), n))));
     let (all, bytes) = read_from(&other, &home);
     assert!(all["field 0007"] == "new 7" && bytes < whole / 5, "{bytes} of {whole} bytes");
 
     (100..200).for_each(|n| drop(written(&home, &[], edit(7..8, Some("newer"), n))));
-    assert_eq!(
-        read_from(&other, &home).0["field 0007"],
-        "newer 7",
-        "also if the home has forgotten that state"
-    );
+    home.pass_ms(6000);
+    home.heard();
+    let (all, bytes) = read_from(&other, &home);
+    assert!(all["field 0007"] == "newer 7" && bytes < whole / 5, "also if the home has forgotten that state");
     written(&home, &[], edit(0..500, None, 200));
     assert_eq!(read_from(&other, &home).0.len(), 0, "what the node has kept is no answer");
-}
-
-/// Reads of the largest collections once took so long with two siblings that no write could follow them.
-#[test]
-fn homes_unite_the_siblings_of_a_large_collection_in_turn() {
-    let (first, second) = (Story::at_home(), second_home());
-    written(&first, &[&second], edit(0..500, Some("old"), 1));
-    let apart = |story: &Story, request| {
-        let Request::Put(put) = request else { panic!("a put") };
-        story.peer_says(story.list[2], 6, 900_000, PeerRequest::Forward { put });
-        story.heard().iter().for_each(|said| story.answers(said, PeerReply::Merge));
-    };
-    apart(&first, edit(0..10, None, 2));
-    apart(&second, edit(499..510, Some("new"), 3));
-    let held = |story: &Story| {
-        story.peer_says(
-            story.list[2],
-            7,
-            500_000,
-            PeerRequest::Read { key: hash(), have: None, summary: false },
-        );
-        match story.heard().into_iter().rfind(|answer| answer.correlation == 7).map(|answer| answer.body) {
-            Some(Body::Reply(PeerReply::Read { record: Some(record), .. })) => {
-                decode_record(&record).expect("a record")
-            }
-            other => panic!("it has the hash: {other:?}"),
-        }
-    };
-    let both = held(&first).join(&held(&second));
-    for story in [&first, &second] {
-        let restore = Restore { key: hash(), record: encode_record(&both) };
-        story.asks(Request::Restore(Box::new(restore)));
-        story.heard().iter().for_each(|said| story.answers(said, PeerReply::Merge));
-        story.pass_ms(5_000);
-    }
-    let united = held(&first);
-    assert_eq!((united.siblings().len(), held(&second).siblings().len()), (1, 2));
-    assert_eq!((fields_of(&united).len(), &*fields_of(&united)["field 0499"]), (500, "new 499"));
-    assert_eq!(united.last_written().map(|it| it.stamp), both.last_written().map(|it| it.stamp));
-    second.pass_ms(40_000);
-    assert_eq!(fields_of(&held(&second)), fields_of(&united), "the second home has not heard of it");
 }
 
 #[test]
@@ -299,7 +270,7 @@ fn a_write_of_very_many_elements_gets_no_second_coordinator_while_the_first_work
 
 #[test]
 fn elements_can_be_removed_from_a_collection_that_two_sides_have_made_too_large() {
-    let (first, second) = (Story::at_home(), second_home());
+    let (first, second) = (Story::at_home(), Story::at_second_home());
     let text = "x".repeat(1_000_000);
     let told = written(&first, &[], edit(0..14, Some(&text), 1));
     let is_taken = |correlation, request| {

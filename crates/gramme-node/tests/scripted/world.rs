@@ -59,6 +59,11 @@ impl Story {
         Story::open(0, MemoryEngine::new(), DataState::Complete)
     }
 
+    /// The node is the key's second home. It throws other dice than the first, so that the two have different incarnations.
+    pub fn at_second_home() -> Story {
+        Story::live(1, MemoryEngine::new(), DataState::Complete, 1 << 40)
+    }
+
     /// The node is the key's first fallback, and every peer is connected.
     pub fn at_fallback() -> Story {
         Story::open(3, MemoryEngine::new(), DataState::Complete)

@@ -47,6 +47,8 @@ pub(super) fn word_of(probe: Probe) -> Option<&'static str> {
         Probe::DiskHasRoom => "disk_has_room",
         Probe::Damaged => "row_damaged",
         Probe::Mended => "row_mended",
+        Probe::FetchEnded { whole: true } => "elements_fetched",
+        Probe::FetchEnded { whole: false } => "fetch_failed",
         Probe::PageDamaged => "page_damaged",
         Probe::OnlyCopyDamaged => "only_copy_damaged",
         Probe::Reclaimed => "reclaimed",

@@ -104,7 +104,7 @@ pub struct PullPage {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Pulled {
     pub key: Key,
-    /// The encoded record, whole.
+    /// The encoded record, with summaries in place of large collections.
     pub record: Bytes,
 }
 

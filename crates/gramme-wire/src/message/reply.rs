@@ -14,7 +14,7 @@ pub enum PeerReply {
     Read {
         /// Whether the replica's copy is complete, so that its "not found" counts. A fallback's copy never is.
         complete: bool,
-        /// The encoded record; `None` if there is none.
+        /// The encoded record, with summaries in place of large collections; `None` if there is none.
         record: Option<Bytes>,
         /// The replica's reclaim frontier. If the replica lacks a write below this frontier, the write was overwritten
         /// or deleted: the replica has not lost it.
@@ -25,15 +25,17 @@ pub enum PeerReply {
     /// The answer to `Read` of a home whose copy is complete, and which holds another state of the large collection that the
     /// asker named.
     Changed {
-        /// The encoded record with the summary of the collection.
+        /// The encoded record, with summaries.
         record: Bytes,
-        /// What is different from the state that the asker named.
+        /// What is different from the state that the asker named ([`gramme_core::collection::Changes`]).
         changes: Bytes,
         frontier: Frontier,
     },
     /// Answers a watch with the tag of the present record.
     Watched { tag: u64 },
-    /// Answers a merge: this replica does not know the record on which the changes of a collection are built. It needs the whole.
+    /// The answer to `Fetch`: elements, and checksums of ranges.
+    Fetch { page: Bytes },
+    /// The answer to `Fetch` of a node that no longer has this state of the collection.
     Unknown,
     /// The answer to `Merge`: the replica has the record on disk, or in memory if `buffered` was asked for.
     Merge,

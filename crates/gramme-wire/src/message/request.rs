@@ -6,6 +6,7 @@ use bytes::Bytes;
 use gramme_core::bucket::BucketFact;
 use gramme_core::closed::Closed;
 use gramme_core::codec::Mark;
+use gramme_core::collection::fetch::Wanted;
 use gramme_core::paxos::Request;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Frontier, Incarnation, Key, NodeId, Seen};
@@ -18,14 +19,22 @@ pub enum PeerRequest {
         key: Key,
         /// The record that the coordinator holds. A home that holds the same one answers `Same`.
         have: Option<Mark>,
-        /// Whether the summary of a large collection will do: the coordinator knows its latest states.
-        summary: bool,
+        /// The checksum of a state of a large collection that the coordinator has. A home that knows it answers `Changed`.
+        base: Option<u64>,
+    },
+    /// A node that was sent the summary of a large collection asks the sender for elements that it lacks
+    /// ([`gramme_core::collection::fetch`]).
+    Fetch {
+        key: Key,
+        /// The checksum of the summary.
+        state: u64,
+        wanted: Vec<Wanted>,
     },
     /// A node sends a replica a record to join into its own, for a put, a restore, a read repair or an audit. The
     /// replica takes it even after the request's deadline.
     Merge {
         key: Key,
-        /// The whole encoded record, or one with the summary of a collection.
+        /// The encoded record. It may have summaries in place of large collections.
         record: Bytes,
         /// The home for which the receiver stands in, if it does. The receiver then keeps the record in its hint store.
         hint_for: Option<NodeId>,
@@ -39,7 +48,7 @@ pub enum PeerRequest {
         fence: u64,
         /// The record on which a coordinator has built this one. A home that holds it need not join the two.
         after: Option<Mark>,
-        /// What has changed in a large collection since that record; empty if `record` is whole.
+        /// What the write has changed in a large collection ([`gramme_core::collection::Changes`]); may be empty.
         changes: Bytes,
     },
     /// A node asks a home to say when the record of a key is another than the one with this tag. The home answers before the
@@ -178,12 +187,12 @@ pub enum PeerRequest {
 }
 
 impl PeerRequest {
-    /// Asks a replica for the whole record of a key.
+    /// Asks a replica for its record of a key.
     pub fn read(key: Key) -> PeerRequest {
-        PeerRequest::Read { key, have: None, summary: false }
+        PeerRequest::Read { key, have: None, base: None }
     }
 
-    /// Sends a whole record that says nothing of what the replica holds, and that must be on its disk before it answers.
+    /// Sends a record that says nothing of what the replica holds, and that must be on its disk before it answers.
     pub fn merge(key: Key, record: Bytes, hint_for: Option<NodeId>, stamp: Frontier) -> PeerRequest {
         let (buffered, fence, after, changes) = (false, 0, None, Bytes::new());
         PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes }

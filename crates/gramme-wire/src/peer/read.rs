@@ -11,11 +11,12 @@ use bytes::Bytes;
 use gramme_core::bucket::read_bucket_fact;
 use gramme_core::closed::read_closed;
 use gramme_core::codec::{BadBytes, Mark};
+use gramme_core::collection::fetch::Wanted;
 use gramme_core::frontier::Frontier;
 use gramme_core::limits::{
     AUDIT_LEAVES_MAX, PARTITIONS_MAX, PULL_PAGE_RECORDS_MAX, SURVEY_MAX, TREE_KEYS_MAX, TREE_NODES_MAX,
 };
-use gramme_core::limits::{BUCKETS_MAX, LIST_PAGE_KEYS_MAX};
+use gramme_core::limits::{BUCKETS_MAX, FETCH_RANGES_MAX, LIST_PAGE_KEYS_MAX};
 use gramme_core::merkle::FAN_OUT;
 use gramme_core::paxos::{read_reply, read_request};
 use gramme_core::seen::read_row;
@@ -38,8 +39,13 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         READ => PeerRequest::Read {
             key: r.key()?,
             have: read_mark(r)?,
-            summary: r.r.remaining() > 0 && r.flag()?,
+            base: if r.r.remaining() > 0 && r.flag()? { Some(r.r.u64()?) } else { None },
         },
+        FETCH => {
+            let (key, state, count) = (r.key()?, r.r.u64()?, r.r.count(FETCH_RANGES_MAX)?);
+            let range = |_| Ok(Wanted { first: r.r.u32()?, count: r.r.u32()?, is_missing: r.flag()? });
+            PeerRequest::Fetch { key, state, wanted: (0..count).map(range).collect::<Result<_, BadBytes>>()? }
+        }
         MERGE => PeerRequest::Merge {
             key: r.key()?,
             record: r.bytes()?,
@@ -127,6 +133,7 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
         }
         SAME => PeerReply::Same,
         CHANGED => PeerReply::Changed { record: r.bytes()?, changes: r.bytes()?, frontier: r.frontier()? },
+        FETCH_REPLY => PeerReply::Fetch { page: r.bytes()? },
         UNKNOWN => PeerReply::Unknown,
         WATCHED => PeerReply::Watched { tag: r.r.u64()? },
         MERGE_REPLY => PeerReply::Merge,

@@ -32,6 +32,8 @@ pub(super) const UNKNOWN: u8 = 53;
 pub(super) const CHANGED: u8 = 54;
 pub(super) const WATCH: u8 = 55;
 pub(super) const WATCHED: u8 = 56;
+pub(super) const FETCH: u8 = 57;
+pub(super) const FETCH_REPLY: u8 = 58;
 pub(super) const COPY: u8 = 40;
 pub(super) const COPY_REPLY: u8 = 41;
 

@@ -26,6 +26,7 @@ pub(super) fn tag_of(body: &Body) -> u8 {
 fn tag_of_request(request: &PeerRequest) -> u8 {
     match request {
         PeerRequest::Read { .. } => READ,
+        PeerRequest::Fetch { .. } => FETCH,
         PeerRequest::Merge { .. } => MERGE,
         PeerRequest::Watch { .. } => WATCH,
         PeerRequest::Forward { .. } => FORWARD,
@@ -55,6 +56,7 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
         PeerReply::Read { .. } => READ_REPLY,
         PeerReply::Same => SAME,
         PeerReply::Changed { .. } => CHANGED,
+        PeerReply::Fetch { .. } => FETCH_REPLY,
         PeerReply::Unknown => UNKNOWN,
         PeerReply::Watched { .. } => WATCHED,
         PeerReply::Merge => MERGE_REPLY,
@@ -84,13 +86,22 @@ pub(super) fn write_fields(w: &mut FrameWriter<'_>, body: &Body) {
 fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
     match request {
         PeerRequest::Ping => {}
-        PeerRequest::Read { key, have, summary } => {
+        PeerRequest::Read { key, have, base } => {
             w.bytes(key.joined());
-            if *summary {
-                write_mark(w, Some(have.as_ref().unwrap_or(&NO_MARK)));
+            write_mark(w, have.as_ref().or(base.map(|_| &NO_MARK)));
+            if let Some(base) = base {
                 w.u8(1);
-            } else {
-                write_mark(w, have.as_ref());
+                w.u64(*base);
+            }
+        }
+        PeerRequest::Fetch { key, state, wanted } => {
+            w.bytes(key.joined());
+            w.u64(*state);
+            w.varint(wanted.len() as u64);
+            for range in wanted {
+                w.u32(range.first);
+                w.u32(range.count);
+                w.u8(range.is_missing.into());
             }
         }
         PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes } => {
@@ -102,12 +113,13 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             }
             frontier_of(w, stamp);
             w.u8((*buffered).into());
+            let after = after.as_ref().or((!changes.is_empty()).then_some(&NO_MARK));
             match after {
                 None => write_fence(w, *fence),
                 Some(_) => w.varint(*fence),
             }
-            write_mark(w, after.as_ref());
-            if !changes.is_empty() && after.is_some() {
+            write_mark(w, after);
+            if !changes.is_empty() {
                 w.bytes(changes);
             }
         }
@@ -203,6 +215,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             w.bytes(changes);
             frontier_of(w, frontier);
         }
+        PeerReply::Fetch { page } => w.bytes(page),
         PeerReply::Watched { tag } => w.u64(*tag),
         PeerReply::Same | PeerReply::Unknown | PeerReply::Merge => {}
         PeerReply::Ping { told } => {

@@ -86,11 +86,12 @@ proptest! {
     fn what_a_newer_release_appends_is_skipped(message in message(), more in vec(any::<u8>(), 0..50)) {
         // These fields are left out where they say nothing and nothing follows them.
         let left_out: &[u8] = match &message.body {
+            Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => &[],
             Body::Request(PeerRequest::Merge { fence: 0, after: None, .. }) => &[0; 15],
             Body::Request(PeerRequest::Merge { after: None, .. }) => &[0; 14],
-            Body::Request(PeerRequest::Merge { changes, .. }) if changes.is_empty() => &[0],
-            Body::Request(PeerRequest::Read { have: None, summary: false, .. }) => &[0; 14],
-            Body::Request(PeerRequest::Read { summary: false, .. }) => &[0],
+            Body::Request(PeerRequest::Merge { .. }) => &[0],
+            Body::Request(PeerRequest::Read { have: None, base: None, .. }) => &[0; 14],
+            Body::Request(PeerRequest::Read { base: None, .. }) => &[0],
             Body::Request(PeerRequest::Survey { fence: 0, .. }) | Body::Request(PeerRequest::Freeze { fence: 0, .. }) => &[0],
             Body::Request(PeerRequest::Forward { put }) => match **put {
                 Put { expires_ms: Some(_), .. } => &[],
@@ -114,7 +115,7 @@ proptest! {
             Ok(Message { body: Body::Request(request), .. }) => {
                 let is_sound = match request {
                     PeerRequest::Forward { put } => put.expires_ms.is_none(),
-                    PeerRequest::Read { summary, .. } => !summary,
+                    PeerRequest::Read { base, .. } => base.is_none(),
                     PeerRequest::Merge { changes, .. } => changes.is_empty(),
                     PeerRequest::Survey { fence, .. }
                     | PeerRequest::Freeze { fence, .. } => fence == 0,

@@ -1,65 +1,74 @@
-//! Reads a large collection without fetching all its elements.
+//! Reads a large collection without sending all its elements.
 //!
-//! A home tells the others which state it has, and they answer what has changed since. Any other node first asks for the summary
-//! alone, since only that answer has the home's frontier. If it lacks those elements, it asks what has changed since its last read.
+//! Replicas answer with summaries. The reader tells them which state it has, and a home that knows it adds what has changed since.
+//! The reader joins the answers first, and then fetches only the states that are left and that it still lacks.
 
 use super::Reading;
-use crate::store::StoredRecord;
-use crate::store::large::{is_summary, rebuilt};
-use bytes::Bytes;
-use gramme_core::codec::mark_of;
-use gramme_core::{Frontier, NodeId, Record};
-use gramme_wire::PeerRequest;
-use std::rc::Rc;
+use crate::coordinate::{OVERDUE, within};
+use crate::shard::{fetch, now_or_later};
+use gramme_core::{Dot, NodeId, Record};
+use tokio::sync::oneshot;
 
 impl Reading {
-    /// Returns whether summaries are of use to this read.
-    pub(super) fn has_elements(&self) -> bool {
-        is_summary(&self.have) || !self.is_home && self.node.0.store.last_borrowed(&self.row).is_some()
-    }
-
-    /// Returns the whole record for one with a summary, if this node has its elements.
-    pub(super) fn completed(&self, encoded: &Bytes) -> Option<Rc<StoredRecord>> {
-        let told = self.known.iter().find(|stored| stored.encoded == encoded).cloned();
-        told.or_else(|| match self.is_home {
-            true => self.node.0.store.state(&self.row, mark_of(encoded)?),
-            false => self.node.0.store.borrowed(&self.row, encoded),
-        })
-    }
-
-    /// Asks a replica again whose elements this node lacks: for the changes if it may know them, or else for all.
-    pub(super) fn ask_for_elements(&mut self, replica: NodeId) {
-        let times = self.bases.iter().filter(|(asked, _)| *asked == replica).count();
-        let may_know = !self.is_home && replica != self.node.id() && times < CHANGES_ASKED_MAX;
-        match self.node.0.store.last_borrowed(&self.row).filter(|_| may_know) {
-            Some(base) => {
-                let have = mark_of(&base.encoded);
-                self.gather.ask(replica, PeerRequest::Read { key: self.key.clone(), have, summary: true });
-                self.bases.push((replica, base));
+    /// Completes the joined answers. Returns `false` if some elements have not come.
+    pub(super) async fn fetch_elements(&mut self) -> bool {
+        while let Some(dot) = self.lacking() {
+            let holders = self.answered.iter().filter(|held| held.record.sibling(dot).is_some());
+            let holder = holders.map(|held| held.node).min_by_key(|&id| id != self.node.id());
+            match self.fetch_from(holder.expect("each sibling came with an answer"), dot).await {
+                Some(record) => self.merged = record,
+                None => return false,
             }
-            None => self.ask(replica, false),
+        }
+        if let Some(elements) = self.merged.large_collections().next() {
+            self.node.0.store.borrow(&self.row, elements);
+        }
+        true
+    }
+
+    /// Completes the joined answers from memory. Returns the first sibling whose elements are not there.
+    fn lacking(&mut self) -> Option<Dot> {
+        self.node.0.store.complete(&self.row, &mut self.merged, &[]);
+        self.merged.summaries().next().map(|(dot, _)| dot)
+    }
+
+    /// Returns the joined answers with the elements of one more sibling. Waits no longer than the holder answers. A fetch that has
+    /// begun goes on without this read, so that a later one finds the elements however many they are.
+    async fn fetch_from(&self, holder: NodeId, dot: Dot) -> Option<Record> {
+        let (node, deadline) = (&self.node, self.gather.deadline());
+        let (partition, key, mut record) = (self.partition, self.get.key.detached(), self.merged.clone());
+        let (answer, mut answered) = oneshot::channel();
+        now_or_later(node, "fetch for a read", async move |node| {
+            let is_wanted = |it: Dot| it == dot && !answer.is_closed();
+            let fetched = fetch::complete(&node, holder, partition, &key, &mut record, &[], is_wanted).await;
+            // Fails if the read has ended.
+            let _ = answer.send(fetched.ok().map(|()| record));
+        });
+        loop {
+            if let Some(fetched) = within(node, deadline.min(node.0.env.now() + OVERDUE), &mut answered).await
+            {
+                return fetched.ok().flatten();
+            }
+            node.listen();
+            if node.is_silent(holder) || node.0.env.now() >= deadline {
+                return None;
+            }
+            if holder != node.id() {
+                node.ping_if_quiet(holder);
+            }
         }
     }
 
-    /// Takes the answer of a home that tells what has changed.
-    pub(super) fn take_changes(&mut self, from: NodeId, record: Bytes, changes: &Bytes, frontier: Frontier) {
-        let asked = self.bases.iter().rfind(|(asked, _)| *asked == from).map(|(_, base)| base.clone());
-        let base = asked.or_else(|| self.node.0.store.state(&self.row, mark_of(&self.have)?));
-        let Some(rebuilt) = base.and_then(|base| rebuilt(&base, &record, changes)) else {
-            return self.ask(from, false);
-        };
-        self.is_behind = self.is_home;
-        self.known.push(Rc::new(rebuilt));
-        self.take_record(from, true, Some(record), frontier);
-    }
-
-    /// Keeps what a home has answered for the next read, if this node has no copy of its own.
-    pub(super) fn keep_for_later(&self, record: &Record) {
-        if !self.is_home && record.large_collection().is_some() {
-            self.node.0.store.note_borrowed(&self.row, &Rc::new(StoredRecord::new(record)));
+    /// Whether a repair is of use, and this node can give the elements to a home that asks for them.
+    pub(super) fn may_repair(&mut self) -> bool {
+        // While a large collection changes, the latest change is still on its way to the homes that are behind.
+        let is_passing = self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
+        if is_passing || self.lacking().is_some() {
+            return false;
         }
+        self.merged
+            .large_collections()
+            .for_each(|elements| self.node.0.store.keep_state(&self.row, elements));
+        true
     }
 }
-
-/// How often a read asks one home for changes. The home may not have had the state yet on which they should build.
-const CHANGES_ASKED_MAX: usize = 3;

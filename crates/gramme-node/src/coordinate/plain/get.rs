@@ -7,7 +7,6 @@ use crate::request::{Get, Got};
 use crate::shard::Node;
 use crate::shard::state::{Asked, Open, Stage, What};
 use crate::store::StoredRecord;
-use crate::store::large::is_summary;
 use gramme_core::codec::mark_of;
 use gramme_core::limits::IN_FLIGHT_MAX;
 use gramme_core::{Context, PartitionId};
@@ -87,11 +86,12 @@ fn begin_get<'n>(
         what: What::Get(own.clone()),
     };
     let number = node.0.plain.begin(open);
-    let (have, summary) = (mark_of(&own.encoded), is_summary(&own.encoded));
+    let have = mark_of(&own.encoded);
+    let base = own.large_collections().next().map(|elements| elements.checksum());
     ask(node, number, (partition, now, deadline), asked, || PeerRequest::Read {
         key: get.key.clone(),
         have,
-        summary,
+        base,
     });
     if batch > 0 {
         let here = node.clone();

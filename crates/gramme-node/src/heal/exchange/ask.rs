@@ -14,8 +14,8 @@ use crate::heal::closing;
 use crate::heal::exchange::refill;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
-use crate::shard::Node;
-use crate::store::{Pages, disk, rows};
+use crate::shard::{Node, fetch};
+use crate::store::{Pages, disk, element_bytes, rows};
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{PULL_PAGE_BYTES_MAX, PULL_PAGE_MS, RECORD_COST_BYTES};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record, Seen};
@@ -130,7 +130,7 @@ struct Asking<'a> {
     blind: bool,
     /// Whether a record was refused because it has a void dot.
     void: bool,
-    /// Whether this home's own disk failed, so that a record is still missing here.
+    /// Whether this home's own disk failed or elements did not come, so that a record is still missing here.
     unsaved: bool,
     brought: Brought,
 }
@@ -200,7 +200,7 @@ async fn run(
         )));
     }
     if asking.unsaved && full {
-        return Err(Reason::Disk("this node's own disk did not take all records of a refill".to_string()));
+        return Err(Reason::Disk("this node could not store all records of a refill".to_string()));
     }
     if !replica.join_seen(&asking.sigma, generation.number).await.map_err(disk)? {
         return Err(Reason::Unsuitable);
@@ -261,7 +261,15 @@ impl Asking<'_> {
                 waiting = 0;
             }
             let decoded = decode_record(record).ok();
+            let held =
+                self.node.0.store.base(&self.replica.row(&key)).map_or(0, |held| held.bytes() as usize);
             let merged = self.merge(&key, record, frontier).await;
+            // The elements that were fetched count afterwards, since the sender keeps their state only for a moment.
+            let fetched =
+                decoded.as_ref().filter(|it| it.summaries().next().is_some()).map_or(0, element_bytes);
+            if fetched > held {
+                self.node.admission().slice(self.work, (fetched - held) as u64).await;
+            }
             self.void |= matches!(merged, Err(Reason::Void));
             match (merged, &decoded) {
                 (Ok(()), _) => {
@@ -274,7 +282,8 @@ impl Asking<'_> {
                 // count as seen.
                 (Err(cause), broken) => {
                     self.brought.broken += 1;
-                    self.unsaved |= broken.is_some() && matches!(cause, Reason::Disk(_));
+                    self.unsaved |=
+                        broken.is_some() && matches!(cause, Reason::Disk(_) | Reason::Unavailable);
                     self.blind |= broken.is_none();
                     if let Some(broken) = broken {
                         self.sigma.remove(&broken.clock);
@@ -289,7 +298,8 @@ impl Asking<'_> {
     /// Merges one record. While the store has no room, tries again after a pause.
     async fn merge(&self, key: &Key, record: &bytes::Bytes, frontier: &Frontier) -> Result<(), Reason> {
         for _ in 0..ROOM_TRIES {
-            match self.replica.merge(key, record, frontier, &[]).await {
+            let incoming = fetch::receive(self.node, self.peer, self.partition, key, record, &[]).await?;
+            match self.replica.merge(key, incoming, frontier, &[], || Ok(())).await {
                 Err(Reason::Overloaded) => {
                     let env = &self.node.0.env;
                     env.sleep_until(env.now() + ROOM_PAUSE).await;

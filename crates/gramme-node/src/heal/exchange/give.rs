@@ -186,9 +186,8 @@ async fn of_rows(
         let Ok(key) = Key::from_joined(rows::rest(row)) else { continue };
         match node.0.store.durable(row).await {
             Ok(found) if session.wants(found.record()) => {
-                let record = found.whole();
-                bytes += record.len();
-                made.pulled.push(Pulled { key: key.clone(), record });
+                bytes += found.encoded.len() + found.element_bytes();
+                made.pulled.push(Pulled { key: key.clone(), record: found.encoded.clone() });
             }
             Ok(_) => {}
             Err(EngineError::Corrupt(_)) => made.unreadable += 1,
@@ -235,12 +234,19 @@ async fn of_scan(node: &Node, session: &Session, after: Option<&Key>) -> Result<
         };
         match held {
             Some((record, encoded)) if !encoded.is_empty() && session.wants(&record) => {
-                match node.0.store.whole(&row, encoded).await {
+                // The asker will fetch the elements of a large collection, so they must be readable.
+                let found = match record.summaries().next() {
+                    Some(_) => {
+                        node.0.store.durable(&row).await.map(|it| (it.encoded.clone(), it.element_bytes()))
+                    }
+                    None => Ok((encoded, 0)),
+                };
+                match found {
                     // It was removed meanwhile.
-                    Ok(whole) if whole.is_empty() => {}
-                    Ok(whole) => {
-                        bytes += whole.len();
-                        made.pulled.push(Pulled { key: key.clone(), record: whole });
+                    Ok((record, _)) if record.is_empty() => {}
+                    Ok((record, elements)) => {
+                        bytes += record.len() + elements;
+                        made.pulled.push(Pulled { key: key.clone(), record });
                     }
                     Err(EngineError::Corrupt(_)) => made.unreadable += 1,
                     Err(cause) => return Err(cause),

@@ -24,8 +24,8 @@ use crate::heal::trees::scan;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
 use crate::request::Health;
-use crate::shard::Node;
 use crate::shard::local::read_home;
+use crate::shard::{Node, fetch};
 use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::codec::decode_record;
@@ -225,7 +225,10 @@ impl Audit<'_> {
     /// result to each of them that lacks some of it. If only two homes took part, one could give the other a value that
     /// the third home knows to be deleted.
     async fn exchange_key(&mut self, key: &Key) -> Option<()> {
-        self.node.0.store.forget_cached(&self.replica.row(key));
+        // The homes of a busy collection always differ, and its clients would wait while it is read from the disk again.
+        if !self.node.0.store.is_changing(&self.replica.row(key)) {
+            self.node.0.store.forget_cached(&self.replica.row(key));
+        }
         let theirs = self.take(self.peer, key).await?;
         let mut others = BTreeMap::new();
         for home in std::mem::take(&mut self.others) {
@@ -261,7 +264,8 @@ impl Audit<'_> {
             Reply { record: &theirs, frontier: &frontier },
         );
         if is_sound(&theirs) && !theirs.is_empty() {
-            let merged = self.replica.merge(key, &encoded, &frontier, &[]).await.ok()?;
+            let incoming = fetch::receive(self.node, home, self.partition, key, &encoded, &[]).await.ok()?;
+            let merged = self.replica.merge(key, incoming, &frontier, &[], || Ok(())).await.ok()?;
             self.node.0.store.wait(merged.batch).await.ok()?;
         }
         Some(theirs)
@@ -282,7 +286,7 @@ impl Audit<'_> {
         if mine.record().is_empty() {
             return None;
         }
-        let (key, record) = (key.clone(), mine.whole());
+        let (key, record) = (key.clone(), mine.encoded.clone());
         let body = PeerRequest::merge(key, record, None, stamp.clone());
         matches!(self.ask_of(home, body).await, Ok(PeerReply::Merge)).then_some(())
     }

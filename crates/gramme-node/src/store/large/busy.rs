@@ -1,11 +1,13 @@
 //! Counts how often each large collection changes, for administrators. Each has two counts, however often it changes.
 
 use super::Large;
+use super::latest::Held;
 use crate::env::Mono;
 use crate::request::BusyCollection;
-use crate::store::{Store, rows};
+use crate::store::{Store, StoredRecord, rows};
 use bytes::Bytes;
 use gramme_core::Key;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The changes of one collection, in this window of time and in the one before.
@@ -47,19 +49,18 @@ impl Pace {
 impl Large {
     /// Returns the collections of homes that change at least once a second.
     fn busy(&self, now: Mono) -> impl Iterator<Item = BusyCollection> {
-        let of = move |row: &Bytes| {
-            let states = self.rows.get(row)?;
-            let changes_per_s = states.pace.per_s(now);
+        let of = move |(row, held): (&Bytes, &Held<Rc<StoredRecord>>)| {
+            let changes_per_s = held.pace.per_s(now);
             if changes_per_s < PER_S_MIN || rows::partition_of_home_data(row).is_none() {
                 return None;
             }
-            let elements = states.all.back()?.1.large_collection()?;
+            let elements = held.state.large_collections().next()?;
             let (kind, count, bytes) = (elements.kind(), elements.len(), elements.bytes());
             let key = Key::from_joined(rows::rest(row)).ok()?;
             Some(BusyCollection { key, kind, elements: count, bytes, changes_per_s })
         };
         // A busy one was used lately.
-        self.used.values().rev().take(LOOKED_AT_MAX).filter_map(of)
+        self.own.all().take(LOOKED_AT_MAX).filter_map(of)
     }
 }
 

@@ -1,4 +1,5 @@
 use super::*;
+use gramme_core::Dot;
 use gramme_core::codec::{checksum32, encode_record};
 use gramme_damage::Samples;
 use std::fmt::Debug;
@@ -14,6 +15,7 @@ const SEEN: &str = "01 0700000000000000 02 00 05 09 01 CHECKSUM";
 const KNOWN: &str = "01 03 0300000000000000 0700000000000000 0900000000000000 04 73616964 CHECKSUM";
 const BOOKMARK: &str = "01 efcdab8967452301 01 CHECKSUM";
 const ELEMENT: &str = "01 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
+const ELEMENT_OF_SIBLINGS: &str = "01 00 01 efcdab8967452301 ac02 0700000000000000 01 02 2d35 CHECKSUM";
 const INCARNATION: &str = "01 efcdab8967452301 CHECKSUM";
 
 fn golden(text: &str, sum: &str) -> Bytes {
@@ -30,15 +32,20 @@ fn a_stored_seen_row_opens_for_ever() {
 
 #[test]
 fn a_stored_element_opens_for_ever() {
-    let versions: Versions = [Version {
+    let versions = vec![Version {
         dot: Dot::new(Incarnation(0x0123_4567_89ab_cdef), 300),
         stamp: Stamp(7),
         adds: true,
         value: Bytes::from_static(b"-5"),
-    }]
-    .into();
+    }];
     let stored = golden(ELEMENT, ELEMENT_SUM);
-    assert_eq!((decode_element(&stored), encode_element(&versions)), (Ok(versions), stored));
+    assert_eq!(
+        (encode_element(&[&versions]), decode_element(&stored)),
+        (stored.clone(), Ok(vec![versions.clone()]))
+    );
+    let in_the_second_sibling = golden(ELEMENT_OF_SIBLINGS, ELEMENT_OF_SIBLINGS_SUM);
+    assert_eq!(encode_element(&[&[], &versions]), in_the_second_sibling);
+    assert_eq!(decode_element(&in_the_second_sibling), Ok(vec![Vec::new(), versions]));
     let key = key_row(PartitionId(3), KIND_DATA, &Key::new("b", b"k").expect("a sound key"));
     let row = element_row(&key, b"name");
     assert_eq!(
@@ -242,4 +249,5 @@ const SEEN_SUM: &str = "75936371";
 const KNOWN_SUM: &str = "262b9aeb";
 const BOOKMARK_SUM: &str = "f2a0f983";
 const INCARNATION_SUM: &str = "734b7a5f";
+const ELEMENT_OF_SIBLINGS_SUM: &str = "e2da137f";
 const ELEMENT_SUM: &str = "2e2279ed";

@@ -22,6 +22,8 @@ struct Moods {
     commits_held: Cell<bool>,
     commits_released: Cell<usize>,
     reads_held: Cell<bool>,
+    next_scan_held: Cell<bool>,
+    scan_held: Cell<bool>,
     commit_error: RefCell<Option<EngineError>>,
     full: Cell<bool>,
     short: Cell<bool>,
@@ -89,6 +91,17 @@ impl ScriptEngine {
 
     pub fn hold_reads(&self, hold: bool) {
         self.moods.reads_held.set(hold);
+        self.moods.waiting.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// The next scan reads its page, and returns it only when it is released.
+    pub fn hold_next_scan(&self) {
+        self.moods.next_scan_held.set(true);
+        self.moods.scan_held.set(true);
+    }
+
+    pub fn release_scan(&self) {
+        self.moods.scan_held.set(false);
         self.moods.waiting.take().into_iter().for_each(Waker::wake);
     }
 
@@ -164,6 +177,9 @@ impl Engine for ScriptEngine {
     async fn scan(&self, scan: Scan) -> Result<Page, EngineError> {
         let damaged = self.moods.pages_damaged.get() && scan.prefix.get(2) == Some(&KIND_DATA);
         let page = self.memory.scan(scan).await?;
+        if self.moods.next_scan_held.take() {
+            ScriptEngine::until(self.moods.clone(), |moods| moods.scan_held.get()).await;
+        }
         let (kept, lost): (Vec<_>, Vec<_>) =
             page.rows.into_iter().partition(|(row, _)| !self.moods.is_rotten(row));
         Ok(Page { damaged: damaged || !lost.is_empty(), rows: kept, ..page })

@@ -15,6 +15,8 @@ pub fn word(body: &Body) -> &'static str {
         Body::Request(PeerRequest::Merge { hint_for: None, .. }) => "merge",
         Body::Request(PeerRequest::Merge { hint_for: Some(_), .. }) => "hint",
         Body::Reply(PeerReply::Same) => "same reply",
+        Body::Request(PeerRequest::Fetch { .. }) => "fetch",
+        Body::Reply(PeerReply::Fetch { .. }) => "fetch reply",
         Body::Reply(PeerReply::Unknown) => "unknown reply",
         Body::Request(PeerRequest::Watch { .. }) => "watch",
         Body::Reply(PeerReply::Watched { .. }) => "watched reply",

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use gramme_core::bucket::{BucketFact, BucketSettings, Level, Mode};
 use gramme_core::closed::Closed;
 use gramme_core::codec::Mark;
+use gramme_core::collection::fetch::Wanted;
 use gramme_core::collection::{Edit, Edits, Kind, To};
 use gramme_core::gossip::{self, Line, Name, PARTS};
 use gramme_core::limits::STAGED_KEY_BYTES_MAX;
@@ -36,14 +37,21 @@ pub(crate) fn message() -> impl Strategy<Value = Message> {
     )
 }
 
+fn wanted() -> impl Strategy<Value = Wanted> {
+    any::<(u32, u32, bool)>().prop_map(|(first, count, is_missing)| Wanted { first, count, is_missing })
+}
+
 fn pull_of() -> impl Strategy<Value = PullOf> {
     prop_oneof![Just(PullOf::Home), Just(PullOf::Hints), Just(PullOf::FormerHome)]
 }
 
 fn body() -> impl Strategy<Value = Body> {
     prop_oneof![
-        (key(), option::of(mark()), any::<bool>())
-            .prop_map(|(key, have, summary)| Body::Request(PeerRequest::Read { key, have, summary })),
+        (key(), option::of(mark()), option::of(any::<u64>()))
+            .prop_map(|(key, have, base)| Body::Request(PeerRequest::Read { key, have, base })),
+        (key(), any::<u64>(), vec(wanted(), 0..5))
+            .prop_map(|(key, state, wanted)| Body::Request(PeerRequest::Fetch { key, state, wanted })),
+        value().prop_map(|page| Body::Reply(PeerReply::Fetch { page })),
         Just(Body::Reply(PeerReply::Same)),
         Just(Body::Reply(PeerReply::Unknown)),
         (key(), any::<u64>()).prop_map(|(key, tag)| Body::Request(PeerRequest::Watch { key, tag })),
@@ -63,7 +71,7 @@ fn body() -> impl Strategy<Value = Body> {
                     buffered,
                     fence,
                     after,
-                    changes: if after.is_some() { record.slice(..record.len() / 2) } else { Bytes::new() },
+                    changes: record.slice(..record.len() / 2),
                     record,
                 }
             )),

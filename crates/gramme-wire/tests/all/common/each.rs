@@ -4,6 +4,7 @@ use bytes::Bytes;
 use gramme_core::bucket::{BucketFact, BucketSettings, Level, Mode};
 use gramme_core::closed::{Closed, End};
 use gramme_core::codec::Mark;
+use gramme_core::collection::fetch::Wanted;
 use gramme_core::collection::{Edit, Edits, Kind, To};
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
 use gramme_core::gossip::{self, Line, Name, NodeFact, PARTS};
@@ -449,7 +450,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             Body::Request(PeerRequest::Read {
                 key: Key::new("b", b"k").unwrap(),
                 have: Some(mark),
-                summary: false,
+                base: None,
             }),
         ),
         ("same", Body::Reply(PeerReply::Same)),
@@ -483,8 +484,8 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             }),
         ),
         (
-            "read_summary",
-            Body::Request(PeerRequest::Read { key: Key::new("b", b"k").unwrap(), have: None, summary: true }),
+            "read_base",
+            Body::Request(PeerRequest::Read { key: Key::new("b", b"k").unwrap(), have: None, base: Some(7) }),
         ),
         (
             "merge_changes",
@@ -502,6 +503,15 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         ("watch", Body::Request(PeerRequest::Watch { key: Key::new("b", b"k").unwrap(), tag: 7 })),
         ("watched", Body::Reply(PeerReply::Watched { tag: 7 })),
         ("forward_expires", Body::Request(PeerRequest::Forward { put: Box::new(timed) })),
+        (
+            "fetch",
+            Body::Request(PeerRequest::Fetch {
+                key: Key::new("b", b"k").unwrap(),
+                state: 7,
+                wanted: vec![Wanted { first: 300, count: 16, is_missing: true }],
+            }),
+        ),
+        ("fetch_reply", Body::Reply(PeerReply::Fetch { page: Bytes::from_static(b"page") })),
     ];
     bodies
         .into_iter()

@@ -1,0 +1,49 @@
+//! What has changed in large collections, as nodes send it beside a record with summaries. A node that has the earlier state then
+//! needs no other elements. Byte table: `docs/format/record.md#changes`.
+
+use super::{Elements, read_versions, write_versions};
+use crate::codec::{BadBytes, Reader, Writer};
+use bytes::Bytes;
+
+/// The elements in which one state of a collection differs from another.
+#[derive(Clone, Copy, Debug)]
+pub struct Changes<'b> {
+    /// The checksum of the state that the changes lead to.
+    pub to: u64,
+    /// The checksum of the state on which they build.
+    pub from: u64,
+    elements: &'b [u8],
+}
+
+impl<'b> Changes<'b> {
+    /// Appends the changes that lead from one state to another. Appends nothing if more than `elements_max` have changed.
+    pub fn write(w: &mut Writer, from: &Elements, to: &Elements, elements_max: usize) {
+        let (mut changed, mut differences) = (Writer::with_capacity(128), to.differences(from));
+        for (name, versions, _) in differences.by_ref().take(elements_max) {
+            changed.slice(name);
+            write_versions(&mut changed, versions);
+        }
+        if from.kind() == to.kind() && differences.next().is_none() {
+            w.u64(to.checksum());
+            w.u64(from.checksum());
+            w.slice(changed.as_slice());
+        }
+    }
+
+    /// Reads what [`Changes::write`] has appended, as far as it can be read.
+    pub fn read(bytes: &'b [u8]) -> impl Iterator<Item = Changes<'b>> {
+        let mut r = Reader::new(bytes);
+        core::iter::from_fn(move || {
+            Some(Changes { to: r.u64().ok()?, from: r.u64().ok()?, elements: r.slice().ok()? })
+        })
+    }
+
+    /// Returns the elements of a summary, made of those on which the changes build.
+    pub fn apply(&self, from: &Elements, summary: &Elements) -> Result<Elements, BadBytes> {
+        let (mut elements, mut r) = (from.clone(), Reader::new(self.elements));
+        while r.remaining() > 0 {
+            elements.put(&Bytes::copy_from_slice(r.slice()?), read_versions(&mut r)?);
+        }
+        if elements == *summary { Ok(elements) } else { Err(BadBytes::Checksum) }
+    }
+}

@@ -1,0 +1,202 @@
+//! Fetches the elements of a summary from a node that has them, and only those that the asker lacks. The two nodes need no common
+//! past: the asker begins with any state of the collection, or with none.
+//!
+//! The asker names ranges of positions. The giver divides each into smaller ones, and tells their first names and their checksums.
+//! The asker compares these with its own elements between the same names, and asks again for the ranges that differ. Of a short range
+//! the giver sends the elements. So four or five questions find a few changes among 100,000 elements, and no answer keeps a node
+//! busy for long. Byte table: `docs/format/record.md#ranges`.
+
+use super::{Elements, Version, read_versions, write_versions};
+use crate::codec::{BadBytes, Reader, Writer};
+use crate::limits::{FETCH_PAGE_BYTES_MAX, FETCH_PAGE_PARTS_MAX, FETCH_RANGES_MAX};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Range;
+
+/// Elements that an asker wants to know of, by their positions in the order of names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Wanted {
+    pub first: u32,
+    pub count: u32,
+    /// Whether the asker has so few of them that checksums would not help.
+    pub is_missing: bool,
+}
+
+/// The asker's side.
+#[derive(Debug)]
+pub struct Fetch {
+    summary: Elements,
+    /// The state with which the asker began, with all that has come.
+    elements: Elements,
+    /// The ranges that still differ. The last ones are asked for first, so that this list stays short.
+    open: Vec<Open>,
+}
+
+/// A range that differs. It has all names from `low` on, and below `high`.
+#[derive(Debug)]
+struct Open {
+    wanted: Wanted,
+    low: Bytes,
+    high: Option<Bytes>,
+}
+
+/// What an answer says of the next elements of a range.
+enum Part {
+    Element(Vec<Version>),
+    Range { count: u32, checksum: u64 },
+}
+
+impl Fetch {
+    /// Begins with the elements that the asker has.
+    pub fn begin(summary: &Elements, known: Option<&Elements>) -> Fetch {
+        let elements = known.map_or_else(|| Elements::new(summary.kind()), |it| it.or_none(summary.kind()));
+        let count = u32::try_from(summary.len()).unwrap_or(u32::MAX);
+        let wanted = Wanted { first: 0, count, is_missing: is_missing(elements.len(), count) };
+        let open = Vec::from([Open { wanted, low: Bytes::new(), high: None }]);
+        Fetch { summary: summary.clone(), elements, open }
+    }
+
+    /// Returns the next question. It is empty if nothing differs any more.
+    pub fn wanted(&self) -> Vec<Wanted> {
+        self.open.iter().rev().take(FETCH_RANGES_MAX).map(|open| open.wanted).collect()
+    }
+
+    /// Takes the answer to the last question.
+    pub fn take(&mut self, answer: &[u8]) -> Result<(), BadBytes> {
+        let (mut r, mut differing) = (Reader::new(answer), Vec::new());
+        loop {
+            let open = self.open.pop().ok_or(BadBytes::Malformed)?;
+            self.take_range(open, &mut r, &mut differing)?;
+            if r.remaining() == 0 {
+                self.open.extend(differing.into_iter().rev());
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the elements of the summary.
+    pub fn end(self) -> Result<Elements, BadBytes> {
+        if self.elements == self.summary { Ok(self.elements) } else { Err(BadBytes::Checksum) }
+    }
+
+    fn take_range(
+        &mut self,
+        open: Open,
+        r: &mut Reader<'_>,
+        differing: &mut Vec<Open>,
+    ) -> Result<(), BadBytes> {
+        let Open { wanted: Wanted { mut first, count: all, .. }, mut low, high: last } = open;
+        let (end, mut next) = (first + all, Some(read_part(r)?));
+        while let Some((name, part)) = next {
+            let count = match part {
+                Part::Element(_) => 1,
+                // Each answer must bring the asker nearer to the end.
+                Part::Range { count, .. } if 0 < count && count < all && count <= end - first => count,
+                Part::Range { .. } => return Err(BadBytes::Malformed),
+            };
+            next = if first + count < end { Some(read_part(r)?) } else { None };
+            let high = next.as_ref().map(|(name, _)| name).or(last.as_ref()).cloned();
+            let own = self.between(&low, high.as_ref());
+            match part {
+                Part::Element(versions) => self.leave_only(own, &name, versions),
+                Part::Range { checksum, .. } if checksum == self.elements.checksum_at(&own) => {}
+                Part::Range { .. } => {
+                    let wanted = Wanted { first, count, is_missing: is_missing(own.len(), count) };
+                    differing.push(Open { wanted, low, high: high.clone() });
+                }
+            }
+            (first, low) = (first + count, high.unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    /// Returns the positions of the asker's elements between two names.
+    fn between(&self, low: &Bytes, high: Option<&Bytes>) -> Range<usize> {
+        let start = self.elements.position(low);
+        start..high.map_or(self.elements.len(), |high| self.elements.position(high)).max(start)
+    }
+
+    /// Replaces the asker's elements at these positions with one.
+    fn leave_only(&mut self, positions: Range<usize>, name: &Bytes, versions: Vec<Version>) {
+        let (mut gone, mut is_there) = (Vec::new(), false);
+        if !positions.is_empty() {
+            for (own, held) in self.elements.versions_from(positions.start).take(positions.len()) {
+                is_there |= own == name && **held == *versions;
+                gone.extend((own != name).then(|| own.clone()));
+            }
+        }
+        gone.iter().for_each(|name| self.elements.put(name, Vec::new()));
+        if !is_there {
+            self.elements.put(name, versions);
+        }
+    }
+}
+
+fn is_missing(own: usize, count: u32) -> bool {
+    own < count as usize / 2
+}
+
+/// Answers the first ranges of a question: as many as fit a page, and at least one.
+pub fn answer(elements: &Elements, wanted: &[Wanted]) -> Result<Bytes, BadBytes> {
+    let mut page = Page { w: Writer::new(), parts: 0 };
+    for &Wanted { first, count, is_missing } in wanted {
+        let (mut at, end) = (first as usize, (first as usize).saturating_add(count as usize));
+        if count == 0 || end > elements.len() {
+            return Err(BadBytes::Malformed);
+        }
+        if page.is_full() {
+            break;
+        }
+        let mut step = (count as usize).div_ceil(FAN_OUT).max(LISTED_MAX / 2);
+        if is_missing || count as usize <= LISTED_MAX {
+            for (name, versions) in elements.versions_from(at).take(count as usize) {
+                page.begin_part(name, 0);
+                write_versions(&mut page.w, versions);
+                at += 1;
+                if page.is_full() {
+                    break;
+                }
+            }
+            // The asker asks again for what the page has no room for.
+            step = count as usize;
+        }
+        while let Some((name, _)) = elements.at(at).filter(|_| at < end) {
+            let positions = at..end.min(at + step);
+            page.begin_part(&name, positions.len());
+            page.w.u64(elements.checksum_at(&positions));
+            at = positions.end;
+        }
+    }
+    Ok(page.w.into_bytes())
+}
+
+struct Page {
+    w: Writer,
+    parts: usize,
+}
+
+impl Page {
+    fn is_full(&self) -> bool {
+        self.parts >= FETCH_PAGE_PARTS_MAX || self.w.len() >= FETCH_PAGE_BYTES_MAX
+    }
+
+    /// `count` is 0 if the versions of one element follow.
+    fn begin_part(&mut self, name: &[u8], count: usize) {
+        self.parts += 1;
+        self.w.slice(name);
+        self.w.varint(count as u64);
+    }
+}
+
+fn read_part(r: &mut Reader<'_>) -> Result<(Bytes, Part), BadBytes> {
+    let name = Bytes::copy_from_slice(r.slice()?);
+    Ok(match r.count(u32::MAX as usize)? as u32 {
+        0 => (name, Part::Element(read_versions(r)?)),
+        count => (name, Part::Range { count, checksum: r.u64()? }),
+    })
+}
+
+/// Into how many ranges the giver divides one.
+const FAN_OUT: usize = 16;
+/// The giver sends the elements of a range that has no more than these.
+const LISTED_MAX: usize = 8;

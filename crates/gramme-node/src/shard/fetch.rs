@@ -1,0 +1,142 @@
+//! Gets the elements for a record that another node has sent with summaries (`docs/protocol.md#large-collections`).
+//!
+//! Nearly always this node knows the state on which the record is built, and the changes came with it. Otherwise it fetches from the
+//! sender the elements in which that state differs from one of its own. A shard runs one fetch at a time for a key and a peer. The
+//! writes that wait meanwhile build on each other, so that one fetch serves them all.
+
+use crate::probe::Probe;
+use crate::replica;
+use crate::shard::Node;
+use crate::store::rows::{self, KIND_DATA, KIND_HINT};
+use crate::store::{StoredRecord, disk};
+use bytes::Bytes;
+use gramme_core::collection::Elements;
+use gramme_core::collection::fetch::{self, Fetch, Wanted};
+use gramme_core::limits::FETCH_PAGE_MS;
+use gramme_core::{Dot, Key, NodeId, PartitionId, Record};
+use gramme_wire::{PeerReply, PeerRequest, Reason};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Decodes a record that a node has sent for a merge, and gets the elements of those siblings that are news here.
+pub(crate) async fn receive(
+    node: &Node,
+    from: NodeId,
+    partition: PartitionId,
+    key: &Key,
+    encoded: &Bytes,
+    changes: &[u8],
+) -> Result<StoredRecord, Reason> {
+    let incoming = replica::receive(&node.0.env, encoded)?;
+    if incoming.record().summaries().next().is_none() {
+        return Ok(incoming);
+    }
+    let row =
+        rows::key_row(partition, if node.home(partition).is_some() { KIND_DATA } else { KIND_HINT }, key);
+    let local = node.0.store.latest(&row).await.map_err(disk)?;
+    let is_news =
+        |dot| !node.0.store.at_hand(&row).unwrap_or_else(|| local.clone()).record().clock.covers(dot);
+    let mut record = incoming.record().clone();
+    complete(node, from, partition, key, &mut record, changes, is_news).await?;
+    Ok(StoredRecord::new(&record))
+}
+
+/// Replaces summaries of a record that the node `from` has sent with their elements: at least in the siblings that are still wanted
+/// when it is their turn.
+pub(crate) async fn complete(
+    node: &Node,
+    from: NodeId,
+    partition: PartitionId,
+    key: &Key,
+    record: &mut Record,
+    changes: &[u8],
+    is_wanted: impl Fn(Dot) -> bool,
+) -> Result<(), Reason> {
+    let (store, row) = (&node.0.store, rows::key_row(partition, KIND_DATA, key));
+    let lacking = |record: &mut Record| {
+        store.complete(&row, record, changes);
+        record.summaries().find(|(dot, _)| is_wanted(*dot)).map(|(_, summary)| summary.clone())
+    };
+    if lacking(record).is_none() {
+        return Ok(());
+    }
+    let queue = node.0.fetches.queue(&row, from);
+    let failures = queue.failures.get();
+    let _turn = queue.turn.lock().await;
+    while let Some(summary) = lacking(record) {
+        // If a fetch has failed meanwhile, the states of those who waited are as old as that one. A new request has better chances.
+        if queue.failures.get() != failures {
+            return Err(Reason::Unavailable);
+        }
+        let found = match held(node, partition, key, summary.checksum()).await {
+            None if from != node.id() => fetch(node, from, partition, key, &summary).await,
+            held => held,
+        };
+        let Some(elements) = found.filter(|elements| *elements == summary) else {
+            queue.failures.set(failures + 1);
+            return Err(Reason::Unavailable);
+        };
+        store.keep_state(&row, &elements);
+        store.borrow(&row, &elements);
+        record.complete(|_| Some(elements.clone()));
+    }
+    Ok(())
+}
+
+async fn fetch(
+    node: &Node,
+    from: NodeId,
+    partition: PartitionId,
+    key: &Key,
+    summary: &Elements,
+) -> Option<Arc<Elements>> {
+    let base = node.0.store.base(&rows::key_row(partition, KIND_DATA, key));
+    let pages = async {
+        let mut fetch = Fetch::begin(summary, base.as_deref());
+        while let wanted = fetch.wanted()
+            && !wanted.is_empty()
+        {
+            let ask = PeerRequest::Fetch { key: key.clone(), state: summary.checksum(), wanted };
+            match node.0.routes.ask(from, partition, ask, Duration::from_millis(FETCH_PAGE_MS)).await? {
+                PeerReply::Fetch { page } => fetch.take(&page).ok()?,
+                _ => return None,
+            }
+        }
+        fetch.end().ok()
+    };
+    let fetched = pages.await;
+    node.0.env.probe(Probe::FetchEnded { whole: fetched.is_some() });
+    fetched.map(Arc::new)
+}
+
+/// Answers a node that fetches elements.
+pub(crate) async fn give(
+    node: &Node,
+    partition: PartitionId,
+    key: &Key,
+    state: u64,
+    wanted: &[Wanted],
+) -> Result<PeerReply, Reason> {
+    let Some(elements) = held(node, partition, key, state).await else { return Ok(PeerReply::Unknown) };
+    node.0.store.keep_state(&rows::key_row(partition, KIND_DATA, key), &elements);
+    let page = fetch::answer(&elements, wanted);
+    page.map(|page| PeerReply::Fetch { page })
+        .map_err(|_| Reason::Invalid("the collection has no such range".to_string()))
+}
+
+/// Returns a state of a collection if this node has it, in memory or on its disk. If it has another one, that is in memory afterwards.
+async fn held(node: &Node, partition: PartitionId, key: &Key, checksum: u64) -> Option<Arc<Elements>> {
+    if let Some(known) = node.0.store.state(&rows::key_row(partition, KIND_DATA, key), checksum) {
+        return Some(known);
+    }
+    let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
+    for replica in [node.home(partition).or_else(|| node.former_home(partition)), hints].into_iter().flatten()
+    {
+        // The store has reported a row that cannot be read.
+        let Ok(stored) = node.0.store.latest(&replica.row(key)).await else { continue };
+        if let Some(elements) = stored.record().large_collections().find(|it| it.checksum() == checksum) {
+            return Some(elements.clone());
+        }
+    }
+    None
+}

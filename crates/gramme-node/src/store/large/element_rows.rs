@@ -1,0 +1,102 @@
+//! Reads and writes the rows in which the elements of large collections lie ([`gramme_core::collection::rows`]).
+
+use crate::store::rows::{
+    self, KIND_DATA, KIND_HINT, decode_element, decode_hint, element_row, encode_element,
+};
+use crate::store::{Pages, Store, StoredRecord};
+use bytes::Bytes;
+use gramme_core::Record;
+use gramme_core::codec::decode_record;
+use gramme_core::collection::{self, Elements};
+use gramme_storage::EngineError;
+use std::rc::Rc;
+
+impl Store {
+    /// Reads a large collection of about `len` elements into memory. Returns `None` if its row has changed meanwhile.
+    pub(in crate::store) async fn load(
+        &self,
+        row: &Bytes,
+        len: usize,
+    ) -> Result<Option<Rc<StoredRecord>>, EngineError> {
+        // Of many requests for a collection that is not in memory, one reads it.
+        let _alone = if len > PAGE_ROWS { Some(self.loading.lock().await) } else { None };
+        if let Some(stored) = self.shown_from_memory(row).await? {
+            return Ok(Some(stored));
+        }
+        let (has_changed, was_changing) = {
+            let mut state = self.state.borrow_mut();
+            (state.large.begin_load(row), state.overlay.contains_key(row))
+        };
+        let Some(bytes) = self.read(row).await? else { return Ok(None) };
+        let stored = self.decode(row, bytes)?;
+        if stored.record().summaries().next().is_none() {
+            return Ok(None);
+        }
+        let (mut all, mut is_sound) = (Vec::new(), true);
+        let mut pages = pages_of(row);
+        while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
+            for (row, value) in &page.rows {
+                let entries = decode_element(value);
+                is_sound &= entries.is_ok();
+                all.extend(entries.map(|entries| (rows::name_in(row), entries)));
+            }
+        }
+        if has_changed.get() {
+            return Ok(None);
+        }
+        let record = match collection::rows::filled(stored.record(), all) {
+            Ok(record) if is_sound => record,
+            _ if was_changing => return Ok(None),
+            _ => return Err(self.damaged(row, "a collection whose elements do not add up".to_string())),
+        };
+        let whole = Rc::new(StoredRecord::large(record, stored.encoded, stored.hint_for));
+        if !was_changing {
+            self.state.borrow_mut().large.note(row, &whole);
+        }
+        Ok(Some(whole))
+    }
+
+    /// Returns the removal of all rows of elements, for a record whose own row cannot be read.
+    pub(crate) async fn without_elements(
+        &self,
+        row: &Bytes,
+    ) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
+        let (mut pages, mut all) = (pages_of(row), Vec::new());
+        while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
+            all.extend(page.rows.into_iter().map(|(row, _)| (row, None)));
+        }
+        Ok(all)
+    }
+}
+
+fn pages_of(row: &Bytes) -> Pages {
+    Pages::of(element_row(row, &[]), PAGE_ROWS, 1 << 20)
+}
+
+/// Whether a row may have a record whose elements are in other rows. Says yes for a record that cannot be read.
+pub(crate) fn may_have_elements(row: &Bytes, value: &Bytes) -> bool {
+    let record = match row.get(2) {
+        Some(&KIND_DATA) => decode_record(value),
+        Some(&KIND_HINT) => decode_hint(value).map(|(_, record, _)| record),
+        _ => return false,
+    };
+    record.map_or(true, |record| record.summaries().next().is_some())
+}
+
+/// Returns the rows of elements that change with a record.
+pub(crate) fn changed_elements(
+    row: &Bytes,
+    before: &StoredRecord,
+    after: &Record,
+) -> Vec<(Bytes, Option<Bytes>)> {
+    let before: Vec<&Elements> = before.large_collections().map(|it| &**it).collect();
+    let after: Vec<&Elements> = after.large_collections().map(|it| &**it).collect();
+    let mut changed = Vec::new();
+    collection::rows::changed(&before, &after, |name, entries| {
+        changed.push((element_row(row, name), (!entries.is_empty()).then(|| encode_element(entries))))
+    });
+    changed
+}
+
+/// How many elements the engine reads at a time.
+const PAGE_ROWS: usize = 4096;

@@ -1,0 +1,123 @@
+//! The latest state of each large collection that is in memory. Those that were used least lately leave first.
+
+use super::busy::Pace;
+use crate::env::Mono;
+use crate::store::cache::ByRow;
+use bytes::Bytes;
+use foldhash::fast::FixedState;
+use gramme_core::limits::{COLLECTION_STATES_BYTES_MIN, COLLECTIONS_IN_USE_TIMES};
+use std::collections::BTreeMap;
+
+pub(super) struct Latest<T> {
+    rows: ByRow<Held<T>>,
+    /// The rows in the order in which they were used last.
+    used: BTreeMap<u64, Bytes>,
+    uses: u64,
+    /// The count of uses at the last two calls of [`Latest::age`]. A row that was not used since the earlier one is idle.
+    aged: [u64; 2],
+    bytes: u64,
+    bytes_max: u64,
+}
+
+pub(super) struct Held<T> {
+    pub(super) state: T,
+    /// When the collection last changed, if it has since it came into memory.
+    pub(super) changed_at: Option<Mono>,
+    pub(super) pace: Pace,
+    bytes: u64,
+    used: u64,
+}
+
+impl<T> Latest<T> {
+    /// Makes an empty list that takes about as much memory as the cache.
+    pub(super) fn new(seed: u64, cache_bytes: usize) -> Latest<T> {
+        let rows = ByRow::with_hasher(FixedState::with_seed(seed));
+        let bytes_max = COLLECTION_STATES_BYTES_MIN.max(cache_bytes as u64);
+        Latest { rows, used: BTreeMap::new(), uses: 0, aged: [0; 2], bytes: 0, bytes_max }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Returns what is held of a row, and does not count that as a use.
+    pub(super) fn peek(&self, row: &Bytes) -> Option<&Held<T>> {
+        self.rows.get(row)
+    }
+
+    pub(super) fn get(&mut self, row: &Bytes) -> Option<&T> {
+        let held = self.rows.get_mut(row)?;
+        let row = self.used.remove(&held.used).expect("each row has its last use");
+        self.uses += 1;
+        held.used = self.uses;
+        self.used.insert(self.uses, row);
+        Some(&held.state)
+    }
+
+    /// Returns all rows, those that were used last first.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&Bytes, &Held<T>)> {
+        self.used.values().rev().map(|row| (row, &self.rows[row]))
+    }
+
+    /// Keeps a state that takes so many bytes of memory. Returns the one that it replaces.
+    pub(super) fn note(&mut self, row: &Bytes, state: T, bytes: u64) -> Option<T> {
+        let before = self.take(row);
+        let (changed_at, pace) = before.as_ref().map(|held| (held.changed_at, held.pace)).unwrap_or_default();
+        self.uses += 1;
+        self.bytes += bytes;
+        self.used.insert(self.uses, row.clone());
+        self.rows.insert(row.clone(), Held { state, changed_at, pace, bytes, used: self.uses });
+        self.trim();
+        before.map(|held| held.state)
+    }
+
+    pub(super) fn count_change(&mut self, row: &Bytes, now: Mono) {
+        if let Some(held) = self.rows.get_mut(row) {
+            held.pace.count(now);
+            held.changed_at = Some(now);
+        }
+    }
+
+    pub(super) fn take(&mut self, row: &Bytes) -> Option<Held<T>> {
+        let held = if self.is_empty() { None } else { self.rows.remove(row) }?;
+        self.used.remove(&held.used);
+        self.bytes -= held.bytes;
+        Some(held)
+    }
+
+    pub(super) fn age(&mut self) {
+        self.aged = [self.aged[1], self.uses];
+        self.trim();
+    }
+
+    /// Drops the collections that were used least lately. Those in use may take more memory: if they pushed each other out, every
+    /// command would read a whole collection from the disk.
+    fn trim(&mut self) {
+        while let Some((&used, oldest)) = self.used.first_key_value().filter(|_| self.rows.len() > 1) {
+            let times = if used > self.aged[0] { COLLECTIONS_IN_USE_TIMES } else { 1 };
+            if self.bytes <= times * self.bytes_max {
+                return;
+            }
+            self.take(&oldest.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn collections_in_use_do_not_push_each_other_out() {
+        let mut large = Latest::new(1, 0);
+        let row = |n: u8| Bytes::from(vec![n]);
+        for n in 0..6 {
+            large.note(&row(n), (), COLLECTION_STATES_BYTES_MIN);
+        }
+        assert_eq!(large.rows.len() as u64, COLLECTIONS_IN_USE_TIMES);
+        large.age();
+        [3, 4].into_iter().for_each(|n| _ = large.get(&row(n)));
+        large.age();
+        assert_eq!(large.used.into_values().collect::<Vec<_>>(), [row(3), row(4)]);
+    }
+}

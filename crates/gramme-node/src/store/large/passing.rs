@@ -1,0 +1,49 @@
+//! States of large collections that stay in memory for a moment: those that a change has replaced, and those that came from another
+//! node or go to one. Each takes little memory, since it shares most elements with the present state.
+
+use crate::env::Mono;
+use crate::store::rows;
+use bytes::Bytes;
+use foldhash::fast::FixedState;
+use gramme_core::collection::Elements;
+use gramme_core::limits::{COLLECTION_STATE_MS, COLLECTION_STATES_MAX};
+use hashbrown::HashMap;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Default)]
+pub(super) struct Passing {
+    /// Each state, with how often it stands in the order.
+    states: HashMap<Name, (Arc<Elements>, u32), FixedState>,
+    /// The states with the times at which they were kept. One that was kept again stands here again.
+    order: VecDeque<(Mono, Name)>,
+}
+
+/// The key and the checksum of a state. The key is the same in the row of a home and in that of a hint.
+type Name = (Bytes, u64);
+
+impl Passing {
+    pub(super) fn keep(&mut self, row: &Bytes, elements: &Arc<Elements>, now: Mono) {
+        let name = (rows::rest(row), elements.checksum());
+        self.states.entry(name.clone()).or_insert_with(|| (elements.clone(), 0)).1 += 1;
+        self.order.push_back((now, name));
+        self.expire(now);
+    }
+
+    pub(super) fn find(&self, row: &Bytes, checksum: u64) -> Option<&Arc<Elements>> {
+        self.states.get(&(rows::rest(row), checksum)).map(|(elements, _)| elements)
+    }
+
+    pub(super) fn expire(&mut self, now: Mono) {
+        let is_old = |(at, _): &(Mono, Name)| now.since(*at) >= Duration::from_millis(COLLECTION_STATE_MS);
+        while self.order.len() > COLLECTION_STATES_MAX || self.order.front().is_some_and(is_old) {
+            let (_, name) = self.order.pop_front().expect("the order has one");
+            let (_, times) = self.states.get_mut(&name).expect("a state stays while it stands in the order");
+            *times -= 1;
+            if *times == 0 {
+                self.states.remove(&name);
+            }
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Homes of a large collection that have missed writes, or have both coordinated some. They once sent and stored all elements again
+//! for each request, until they stood still.
+
+use super::*;
+use gramme_node::Probe;
+
+/// Two homes with the same 900 fields, which take some 20,000 bytes in a message.
+fn homes() -> (Story, Story) {
+    let (first, second) = (Story::at_home(), Story::at_second_home());
+    written(&first, &[&second], edit(0..900, Some("old"), 1));
+    (first, second)
+}
+
+/// Has a home coordinate a write. Returns what it tells the other one, which has not arrived yet.
+fn coordinated(home: &Story, other: &Story, request: Request) -> Said {
+    let Request::Put(put) = request else { panic!("a put") };
+    home.peer_says(home.list[2], put.request.0 as u64, 900_000, PeerRequest::Forward { put });
+    let told = home.heard();
+    told.iter().for_each(|said| home.answers(said, PeerReply::Merge));
+    home.heard();
+    told.into_iter().find(|said| said.to == other.node.status().node).expect("it tells the other home")
+}
+
+/// Lets the time pass for which homes keep former states.
+fn forget(home: &Story) {
+    home.pass_ms(6000);
+    home.heard();
+}
+
+fn fetches(story: &Story) -> usize {
+    story.world.probes.borrow().iter().filter(|probe| matches!(probe, Probe::FetchEnded { .. })).count()
+}
+
+fn bytes_in(said: &[Body]) -> usize {
+    said.iter().map(bytes_of).sum()
+}
+
+fn taken(said: &[Body]) -> usize {
+    said.iter().filter(|body| word(body) == "merge reply").count()
+}
+
+#[test]
+fn a_home_that_was_away_fetches_once_and_only_what_it_has_missed() {
+    let (first, second) = homes();
+    coordinated(&first, &second, edit(7..8, Some("new"), 2));
+    coordinated(&first, &second, edit(800..801, None, 3));
+    let (first, second) = (first.with_a_cold_cache(), second.with_a_cold_cache());
+    let puts: Vec<Pending> = (10..30).map(|n| first.asks(edit(n..n + 1, Some("new"), n.into()))).collect();
+    let said = talk(&[&first, &second]);
+    assert!(puts.iter().all(|put| put.done().acks.homes > 1));
+    assert_eq!((taken(&said), fetches(&second)), (20, 1));
+    let fetched: usize = said.iter().filter(|body| word(body) == "fetch reply").map(bytes_of).sum();
+    assert!(fetched < 3000, "{fetched} bytes");
+    assert_eq!(rows(&second, KIND_ELEMENT), rows(&first, KIND_ELEMENT));
+}
+
+#[test]
+fn a_home_without_the_collection_fetches_it_in_pages() {
+    let (first, second) = (Story::at_home(), Story::at_second_home());
+    written(&first, &[], edit(0..3000, Some("old"), 1));
+    first.asks(edit(7..8, Some("new"), 2));
+    let said = talk(&[&first, &second]);
+    assert_eq!((taken(&said), said.iter().filter(|body| word(body) == "fetch").count()), (1, 3));
+    assert_eq!(read(&second, &first).len(), 3000);
+}
+
+#[test]
+fn a_home_acknowledges_no_write_whose_elements_do_not_come_and_asks_once_for_all_that_wait() {
+    let (first, second) = homes();
+    let late: Vec<Said> =
+        (2..10).map(|n| coordinated(&first, &second, edit(n..n + 1, None, n.into()))).collect();
+    coordinated(&first, &second, edit(10..11, None, 10));
+    forget(&first);
+    late[1..].iter().for_each(|said| deliver(said, &first, &second));
+    let said = talk(&[&first, &second]);
+    assert_eq!((taken(&said), fetches(&second), rows(&second, KIND_ELEMENT).len()), (0, 1, 900));
+    first.asks(edit(11..12, None, 11));
+    assert_eq!(taken(&talk(&[&first, &second])), 1, "the next write has a state that its coordinator knows");
+    assert_eq!(rows(&second, KIND_ELEMENT).len(), 890);
+}
+
+#[test]
+fn a_late_write_needs_no_elements() {
+    let (first, second) = homes();
+    let late = coordinated(&first, &second, edit(2..3, None, 2));
+    first.asks(edit(3..4, None, 3));
+    talk(&[&first, &second]);
+    let second = second.with_a_cold_cache();
+    assert_eq!(bring(&late, &first, &second), PeerReply::Merge);
+}
+
+#[test]
+fn siblings_share_the_rows_of_their_elements_and_travel_as_changes() {
+    let (first, second) = homes();
+    let before = rows(&first, KIND_ELEMENT);
+    let mine = coordinated(&first, &second, edit(0..2, None, 2));
+    for n in [899, 900, 901] {
+        let theirs = coordinated(&second, &first, edit(n..n + 1, Some("new"), n.into()));
+        assert_eq!(bring(&theirs, &second, &first), PeerReply::Merge);
+    }
+    assert_eq!(bring(&mine, &first, &second), PeerReply::Merge);
+    assert_eq!(held(&first).summaries().count(), 2);
+    assert!(first.world.disk.largest_row(&[0, 0, KIND_DATA]) < 1000, "only summaries");
+    assert_eq!(rows(&first, KIND_ELEMENT).iter().filter(|row| !before.contains(row)).count(), 5);
+
+    let (first, second) = (first.with_a_cold_cache(), second.with_a_cold_cache());
+    let all = read(&first, &second);
+    assert_eq!((all.len(), &*all["field 0899"]), (900, "new 899"), "after a restart");
+    first.asks(edit(5..6, Some("new"), 3));
+    let said = talk(&[&first, &second]);
+    assert!(taken(&said) == 1 && bytes_in(&said) < 1000, "{} bytes unite them", bytes_in(&said));
+    assert_eq!((held(&second).siblings().len(), rows(&second, KIND_ELEMENT).len()), (1, 900));
+}
+
+#[test]
+fn a_read_after_a_cut_fetches_and_repairs_only_what_differs() {
+    let (first, second) = homes();
+    for n in 2..6 {
+        coordinated(&first, &second, edit(n..n + 1, None, n.into()));
+        coordinated(&second, &first, edit(900 + n..901 + n, Some("new"), (10 + n).into()));
+    }
+    let (first, second) = (first.with_a_cold_cache(), second.with_a_cold_cache());
+    first.lose(&first.list[2..]);
+    let got = first.asks(Request::Get(Get::new(hash())));
+    let said = talk(&[&first, &second]);
+    let all = fields_of(&got.got().record);
+    assert!(all.len() == 900 && all.contains_key("field 0905") && !all.contains_key("field 0005"));
+    assert!(bytes_in(&said) < 6000, "{} bytes", bytes_in(&said));
+    assert_eq!((held(&first).siblings().len(), held(&first)), (2, held(&second)));
+}
+
+#[test]
+fn a_read_begins_again_if_the_home_whose_elements_it_lacks_falls_silent() {
+    let (first, second) = homes();
+    let other = Story::at_fallback();
+    other.lose(&other.list[2..3]);
+    coordinated(&first, &second, edit(7..8, Some("new"), 2));
+    let got = other.asks(Request::Get(Get::new(hash())));
+    for said in other.heard() {
+        other.answers(&said, bring(&said, &other, if said.to == other.list[0] { &first } else { &second }));
+    }
+    assert_eq!(other.heard_words(), [(other.list[0], "fetch")]);
+    other.world.frozen.borrow_mut().insert(other.list[0]);
+    for _ in 0..80 {
+        other.pass_ms(10);
+        talk(&[&other, &second]);
+    }
+    assert_eq!(fields_of(&got.got().record)["field 0007"], "old 7");
+}
+
+#[test]
+fn homes_unite_the_siblings_of_a_large_collection_in_turn() {
+    let (first, second) = homes();
+    let mine = coordinated(&first, &second, edit(0..10, None, 2));
+    let theirs = coordinated(&second, &first, edit(899..910, Some("new"), 3));
+    _ = (bring(&mine, &first, &second), bring(&theirs, &second, &first));
+    let both = held(&first);
+    [&first, &second].into_iter().for_each(forget);
+    let united = held(&first);
+    assert_eq!((united.siblings().len(), held(&second).siblings().len()), (1, 2));
+    assert_eq!(united.last_written().map(|it| it.stamp), both.last_written().map(|it| it.stamp));
+    assert_eq!(rows(&first, KIND_ELEMENT).len(), 900);
+    second.pass_ms(40_000);
+    assert_eq!(
+        rows(&second, KIND_ELEMENT),
+        rows(&first, KIND_ELEMENT),
+        "the second home has not heard of it"
+    );
+}
+
+/// The reader then kept what it had read as the latest state, and the next write built on that.
+#[test]
+fn a_slow_read_from_the_disk_does_not_undo_a_write_that_overtakes_it() {
+    let (first, second) = homes();
+    let first = first.with_a_cold_cache();
+    first.world.disk.hold_next_scan();
+    first.peer_says(first.list[2], 99, 500_000, PeerRequest::read(hash()));
+    written(&first, &[&second], edit(0..1, Some("new"), 2));
+    first.world.disk.release_scan();
+    first.pass_ms(1);
+    first.heard();
+    written(&first, &[], edit(1..2, Some("new"), 3));
+    let all = read(&first.with_a_cold_cache(), &second);
+    assert_eq!((&*all["field 0000"], &*all["field 0001"]), ("new 0", "new 1"));
+}
