@@ -26,7 +26,7 @@ use gramme_core::bucket::Mode;
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{HEDGE_PERCENT_MAX, LOOKS_MAX};
 use gramme_core::reclaim::{self, Reply};
-use gramme_core::{Context, Frontier, Key, NodeId, PartitionId, Quorum, Record, Verdict};
+use gramme_core::{Context, Frontier, NodeId, PartitionId, Quorum, Record, Verdict};
 use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -53,16 +53,6 @@ pub(super) async fn go_on(node: &Node, get: Get, left: Left) -> Result<Got, Fail
     reading.ask_next();
     open.asked.into_iter().flatten().for_each(|asked| reading.was_asked(asked, open.began));
     reading.finish(open.began).await
-}
-
-/// Reads a key with the R of its bucket.
-pub(crate) async fn read_at_r(
-    node: &Node,
-    partition: PartitionId,
-    key: &Key,
-    deadline: Mono,
-) -> Result<Got, Failure> {
-    self::get(node, partition, Get::new(key.clone()), deadline).await
 }
 
 struct Reading {

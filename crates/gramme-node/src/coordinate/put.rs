@@ -8,7 +8,7 @@
 //! Invariant: once the record is appended, the coordinator does not abandon the put, and a failure is `maybe_applied`.
 
 use crate::coordinate::explain::Explain;
-use crate::coordinate::get::read_at_r;
+use crate::coordinate::get::get;
 use crate::coordinate::plain::Left;
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
@@ -17,11 +17,11 @@ use crate::env::Mono;
 use crate::peers::{Came, merge_reply};
 use crate::probe::Operation;
 use crate::replica::{Keeping, Minted, Replica};
-use crate::request::Health;
+use crate::request::{Get, Health};
 use crate::shard::state::{Open, Written};
 use crate::shard::{Node, local};
 use crate::store::StoredRecord;
-use gramme_core::bucket::BucketSettings;
+use gramme_core::bucket::{BucketSettings, Level};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
 use gramme_core::record::Content;
 use gramme_core::{Context, Frontier, Key, Layout, NodeId, Outcome, PartitionId, Record, RequestId, Verdict};
@@ -236,9 +236,10 @@ fn within_reach(node: &Node, partition: PartitionId, need: usize, homes: usize) 
     if there < need || fewest < homes { Err(Reason::Unavailable) } else { Ok(()) }
 }
 
-/// Reads the key at R before three kinds of writes. For a delete without a context, returns the context of what was read,
+/// Reads the key before three kinds of writes. For a delete without a context, returns the context of what was read,
 /// which the delete then replaces. For a retry, looks for the earlier attempt at the other replicas, so that the retry
-/// adopts its dot. For a change of a collection, or of a time to live, fetches what the client has seen and this node has not.
+/// adopts its dot. For a change of a collection, or of a time to live, fetches what the client has seen and this node has not;
+/// if the change removes elements and has no context, what a read at R finds.
 async fn prepare(
     node: &Node,
     own: &OwnCopy,
@@ -246,7 +247,7 @@ async fn prepare(
     deadline: Mono,
     explain: &mut Explain,
 ) -> Result<Option<Context>, Failure> {
-    let blind_delete = put.content == Content::Tombstone && put.context.is_none();
+    let blind_delete = (put.content == Content::Tombstone || put.removes()) && put.context.is_none();
     let builds_on = put.context.as_ref().filter(|_| put.edits.is_some() || put.extends.is_some());
     let is_behind = match builds_on {
         Some(context) => !own.replica.has_seen(&put.key, context).await,
@@ -258,17 +259,22 @@ async fn prepare(
     // A retry must not spend all its time on looking for its earlier attempt.
     let left = deadline.since(node.0.env.now());
     let look_until = if blind_delete { deadline } else { node.0.env.now() + left / 2 };
-    match read_at_r(node, own.replica.partition(), &put.key, look_until).await {
+    let read = match blind_delete || put.retry {
+        true => Get::new(put.key.clone()),
+        // Any home will do that has what the client has seen.
+        false => Get { r: Some(Level::One), min: builds_on.cloned(), ..Get::new(put.key.clone()) },
+    };
+    match get(node, own.replica.partition(), read, look_until).await {
         Ok(got) => {
             explain.line(|| format!("read first: {} sibling(s)", got.record.siblings().len()));
             // If the record may have an earlier attempt at this write, merges the record here, so that the write adopts
             // that attempt. If a delete got a new dot instead, it would also cover what was written after the earlier
             // attempt.
             let is_known = put.made_in(&got.record).is_some();
-            if (put.retry || is_behind) && !got.record.is_empty() || is_known {
+            if (put.retry || put.edits.is_some() || is_behind) && !got.record.is_empty() || is_known {
                 own.merge(node, put, &got.record, deadline).await?;
             }
-            Ok(blind_delete.then_some(got.context))
+            Ok((blind_delete && put.edits.is_none()).then_some(got.context))
         }
         Err(failure) if blind_delete => Err(Failure { outcome: Outcome::NotApplied, ..failure }),
         // The read failed, so an earlier attempt may stay unnoticed. If the write then gets a second dot, the homes

@@ -112,10 +112,10 @@ impl Replica {
             return Err(Reason::Unavailable);
         }
         let extends_collection = extended(put).is_some() && put.content == Content::Value(Bytes::new());
-        let seen = put.context.as_ref().filter(|_| extends_collection);
+        let seen = put.context.as_ref().filter(|_| extends_collection || put.removes());
         if seen.is_some_and(|seen| !self.knows(local.record(), seen)) {
-            // The elements whose time to live should change are not here.
-            return Err(Reason::Unavailable);
+            // The elements that should go, or whose time to live should change, are not here.
+            return Err(Reason::Stale);
         }
         // A change of a collection replaces only what it builds on. Its client may have seen elements that are not here.
         let given = put.context.clone().filter(|_| put.edits.is_none()).or(found);
@@ -134,7 +134,7 @@ impl Replica {
             let until = |from: u64| expiry_of(put, &sibling, from);
             let now_ms = self.env.time_ms();
             let change = match (&put.edits, extended(put), &put.content) {
-                (Some(edits), ..) => collection::Change::Edit {
+                (Some(edits), _, Content::Value(_)) => collection::Change::Edit {
                     edits,
                     first: until(now_ms),
                     expiry: put.extends.map(|_| until(now_ms)),

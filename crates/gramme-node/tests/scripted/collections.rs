@@ -6,7 +6,7 @@ use crate::world::*;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::collection::{self, Edit, Edits, Kind, To};
-use gramme_core::{Content, Key, Record, RequestId};
+use gramme_core::{Content, Context, Key, Record, RequestId};
 use gramme_node::request::{Get, Request, Response};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT};
 use gramme_wire::{Body, PeerReply, PeerRequest, Put};
@@ -17,7 +17,8 @@ fn edit(fields: impl Iterator<Item = u32>, text: Option<&str>, request: u128) ->
     let to = |n| text.map_or(To::Gone, |text| To::Value(format!("{text} {n}").into()));
     let list = fields.map(|n| Edit { name: format!("field {n:04}").into(), to: to(n) }).collect();
     let edits = Some(Edits { kind: Kind::Hash, clears: false, list });
-    write(Put { edits, ..Put::new(hash(), Content::Value(Bytes::new()), RequestId(request)) })
+    let context = Some(Context::blind());
+    write(Put { edits, context, ..Put::new(hash(), Content::Value(Bytes::new()), RequestId(request)) })
 }
 
 fn hash() -> Key {
@@ -196,6 +197,35 @@ fn a_change_keeps_what_its_client_has_seen_and_its_coordinator_has_not() {
         second.answers(said, bring(said, &second, &first));
     }
     assert_eq!(read(&first, &second).len(), 3, "without the removed one");
+}
+
+#[test]
+fn a_removal_without_a_context_takes_what_a_read_finds() {
+    let (first, second) = (Story::at_home(), Story::at_second_home());
+    written(&first, &[], edit(0..4, Some("old"), 1));
+    let Request::Put(put) = edit(3..4, None, 2) else { panic!("a put") };
+    second.lose(&second.list[2..3]);
+    let put = Box::new(Put { context: None, ..*put });
+    second.peer_says(second.list[3], 7, 900_000, PeerRequest::Forward { put });
+    talk(&[&first, &second]);
+    assert_eq!(fields_of(&held(&first)).len(), 3);
+}
+
+/// The tombstone once knew only the elements that its coordinator had. The others came back with a write beside it.
+#[test]
+fn a_delete_takes_all_elements_that_its_client_has_seen() {
+    let (first, second) = (Story::at_home(), Story::at_second_home());
+    let put = first.asks(edit(0..4, Some("old"), 1));
+    talk(&[&first]);
+    let edits = Some(Edits { kind: Kind::Hash, clears: true, list: Vec::new() });
+    let context = Some(put.done().context);
+    let put = Box::new(Put { edits, context, ..Put::new(hash(), Content::Tombstone, RequestId(2)) });
+    second.lose(&second.list[2..3]);
+    second.peer_says(second.list[3], 7, 900_000, PeerRequest::Forward { put });
+    second.heard().iter().for_each(|said| second.answers(said, bring(said, &second, &first)));
+    first.asks(edit(4..5, Some("new"), 3));
+    talk(&[&first, &second]);
+    assert_eq!(fields_of(&held(&first)).into_keys().collect::<Vec<_>>(), ["field 0004"]);
 }
 
 #[test]

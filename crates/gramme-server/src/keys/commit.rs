@@ -11,7 +11,8 @@ use super::draft::{Change, Command, Draft, Expires, Found, Looks, Over, new_sibl
 use crate::service::of_several;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use gramme_core::bucket::BucketSettings;
+use gramme_core::bucket::{BucketSettings, Mode};
+use gramme_core::collection::Edits;
 use gramme_core::limits::{REQUEST_MS, RESP_COMMAND_BYTES_MAX, SPENT_MAX, UNREAD_PAUSE_BYTES};
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, Outcome, RequestId, Sibling, collection};
@@ -329,13 +330,18 @@ impl Work<'_, '_> {
         });
         if let Some((edits, expires)) = edits {
             let extends = expires.then_some(sibling.stamp);
+            // The coordinator may have missed writes that the commands have seen. It fetches them first.
+            let context =
+                context.or_else(|| found.filter(|_| expect.is_none()).map(|got| got.context.clone()));
             let put = self.client.put_until(key, Content::Value(Bytes::new()), expiry);
             return Put { context, expect, extends, edits: Some(edits), ..put };
         }
         // A collection of which only the time to live changes sends no elements.
         let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
         let put = match (&sibling.content, over) {
-            (Content::Tombstone, _) => self.client.put(key, Content::Tombstone),
+            (Content::Tombstone, _) => {
+                Put { edits: found.and_then(clearing), ..self.client.put(key, Content::Tombstone) }
+            }
             // The time to live counts from the stamp, which stays.
             (_, Over::Same(_)) => {
                 Put { ttl_ms: Some(sibling.ttl_ms), ..self.client.put(key, Content::Value(value)) }
@@ -395,6 +401,13 @@ impl Work<'_, '_> {
 fn bytes_of(got: &Got) -> usize {
     let value = |sibling: &Sibling| sibling.live_value(0).map_or(0, Bytes::len);
     got.record.siblings().iter().map(value).sum()
+}
+
+/// Returns the edits with which a delete goes if the key holds a collection. Then its first home coordinates the delete, as it does
+/// all other changes, and has all elements that the commands have seen.
+fn clearing(got: &Got) -> Option<Edits> {
+    let kind = Current::of(got).kind().filter(|_| got.mode == Mode::Lww)?;
+    Some(Edits { kind, clears: true, list: Vec::new() })
 }
 
 /// Returns the condition that a key is still as it was read.

@@ -1,7 +1,5 @@
 //! At the end the hash has every field whose write was acknowledged and that nobody removed, none that its client removed after
 //! it was shown it, and each acknowledged addition once.
-//!
-//! With a single home, a fallback that cannot ask it removes nothing.
 
 use crate::evidence::{Evidence, Violation};
 use crate::fields::{hash, sum_of};
@@ -55,11 +53,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     for (name, it) in known {
         let (least, most) = range(it.set.unwrap_or(Outcome::NotApplied));
         let least = if it.removed > Some(Outcome::NotApplied) { 0 } else { least };
-        let most = if it.removed == Some(Outcome::Applied) && it.is_single && evidence.layout.n() > 1 {
-            0
-        } else {
-            most
-        };
+        let most = if it.removed == Some(Outcome::Applied) && it.is_single { 0 } else { most };
         if !(least..=most).contains(&i64::from(held(name).is_some())) {
             let removed = it.removed.map_or("never".to_string(), |outcome| outcome.to_string());
             let set = it.set.map_or("never".to_string(), |outcome| outcome.to_string());

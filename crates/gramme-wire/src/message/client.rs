@@ -85,6 +85,12 @@ impl Put {
         !counts && !edits.any(|edit| matches!(edit.to, To::Sum(_)))
     }
 
+    /// Whether the write takes elements out of a collection. A tombstone with edits takes all.
+    pub fn removes(&self) -> bool {
+        let takes = |edits: &Edits| edits.list.iter().any(|edit| edit.to == To::Gone);
+        self.edits.as_ref().is_some_and(|edits| self.content == Content::Tombstone || takes(edits))
+    }
+
     /// Looks for this write in a record and returns its dot. Returns the default dot if the write was overwritten and the
     /// record only remembers its request id, and `None` if the record does not know the write.
     pub fn made_in(&self, record: &Record) -> Option<Dot> {

@@ -2,7 +2,9 @@
 //! for each request, until they stood still.
 
 use super::*;
+use gramme_core::Outcome;
 use gramme_node::Probe;
+use gramme_wire::Reason;
 
 /// Two homes with the same 900 fields, which take some 20,000 bytes in a message.
 fn homes() -> (Story, Story) {
@@ -146,6 +148,29 @@ fn a_read_begins_again_if_the_home_whose_elements_it_lacks_falls_silent() {
         talk(&[&other, &second]);
     }
     assert_eq!(fields_of(&got.got().record)["field 0007"], "old 7");
+}
+
+/// The home once acknowledged the removal, and the field stayed.
+#[test]
+fn a_home_that_cannot_get_what_its_client_has_seen_removes_nothing() {
+    let (first, second) = (Story::at_home(), Story::at_second_home());
+    let put = first.asks(edit(0..4, Some("old"), 1));
+    talk(&[&first]);
+    let context = Some(put.done().context);
+    second.lose(&[second.list[0], second.list[2]]);
+    let answer_to = |request| {
+        let Request::Put(put) = request else { panic!("a put") };
+        let put = Box::new(Put { context: context.clone(), ..*put });
+        second.peer_says(second.list[3], put.request.0 as u64, 900_000, PeerRequest::Forward { put });
+        second.pass_ms(500);
+        second.heard().into_iter().map(|said| said.body).find(|body| word(body) != "read")
+    };
+    let Some(Body::Reply(PeerReply::Forward { result: Err(failure) })) = answer_to(edit(3..4, None, 2))
+    else {
+        panic!("it refuses")
+    };
+    assert_eq!((failure.reason, failure.outcome), (Reason::Stale, Outcome::NotApplied));
+    assert_eq!(answer_to(edit(4..5, Some("new"), 3)).as_ref().map(word), Some("hint"), "but it adds");
 }
 
 #[test]
