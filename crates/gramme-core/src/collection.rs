@@ -12,6 +12,7 @@
 mod changes;
 mod elements;
 pub mod entries;
+mod expected;
 pub mod fetch;
 pub mod items;
 pub mod rows;
@@ -20,6 +21,7 @@ mod sorted;
 
 pub use changes::Changes;
 pub use elements::{Elements, Version, Versions, read_versions, write_versions};
+pub use expected::Expected;
 
 use crate::clock::Clock;
 use crate::codec::BadBytes;

@@ -146,6 +146,11 @@ impl Elements {
         self.by_name.sum_before(positions.end).wrapping_sub(self.by_name.sum_before(positions.start))
     }
 
+    /// Returns the checksum of one element; 0 if it is not there.
+    pub(super) fn checksum_of(&self, name: &[u8]) -> u64 {
+        self.by_name.get(name).map_or(0, |element| element.checksum)
+    }
+
     pub fn contains(&self, name: &[u8]) -> bool {
         self.by_name.get(name).is_some()
     }

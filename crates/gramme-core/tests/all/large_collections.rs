@@ -5,7 +5,7 @@ use bytes::Bytes;
 use gramme_core::codec::Writer;
 use gramme_core::collection::fetch::{Fetch, Wanted, answer};
 use gramme_core::collection::rows::{self, Row};
-use gramme_core::collection::{Changes, Edit, Elements, Kind, To};
+use gramme_core::collection::{Changes, Edit, Edits, Elements, Expected, Kind, To};
 use gramme_core::limits::{FETCH_PAGE_BYTES_MAX, FETCH_RANGES_MAX};
 use gramme_core::{Content, Context, Record, Stamp};
 use gramme_damage::Samples;
@@ -131,6 +131,23 @@ fn a_question_beyond_the_last_element_is_refused() {
     for (first, count) in [(0, 0), (0, 11), (10, 1), (u32::MAX, u32::MAX)] {
         assert!(answer(&members(10), &[Wanted { first, count, is_missing: false }]).is_err());
     }
+}
+
+#[test]
+fn a_condition_on_elements_holds_whatever_happens_to_the_others() {
+    let before = after(&Elements::new(Kind::List), 1, [(10..20, true)]);
+    let holds = |taken: &[u32], index, changes: &[(Range<u32>, bool)]| {
+        let gone = |n| Edit { name: format!("member {n:06}").into(), to: To::Gone };
+        let edits = Edits { kind: Kind::List, clears: false, list: taken.iter().map(gone).collect() };
+        Expected::of(Some(&before), &edits, index).holds(Some(&after(&before, 2, changes.to_vec())), &edits)
+    };
+    assert!(holds(&[10, 11], Some(0), &[(12..30, true)]) && holds(&[19, 18], Some(-1), &[(0..18, false)]));
+    assert!(holds(&[15], None, &[(0..15, true), (16..20, false)]) && holds(&[5], None, &[(6..7, true)]));
+    assert!(!holds(&[10, 11], Some(0), &[(11..12, false)]), "another has taken one");
+    assert!(!holds(&[10], Some(0), &[(9..10, true)]), "it is no longer the first");
+    assert!(!holds(&[19], Some(-1), &[(20..21, true)]), "it is no longer the last");
+    assert!(!holds(&[15], None, &[(15..16, true)]), "it was written again");
+    assert!(!holds(&[5], None, &[(5..6, true)]), "it was not there");
 }
 
 #[test]

@@ -10,8 +10,8 @@ use crate::env::Mono;
 use crate::request::{Get, Got, Health};
 use crate::shard::Node;
 use gramme_core::bucket::Level;
-use gramme_core::{Outcome, PartitionId, Record};
-use gramme_wire::{Expect, Failure, Put, Reason};
+use gramme_core::{Outcome, PartitionId};
+use gramme_wire::{Failure, Put, Reason};
 
 /// Reads the key and checks whether it is as the put expects, if it expects anything. If enough homes are within reach, only the answers of
 /// homes count. If the read shows an earlier attempt at this put, the check passes, and the coordinator adopts that
@@ -25,8 +25,8 @@ pub(crate) async fn check(
     let got = strictly(node, partition, put, deadline)
         .await
         .map_err(|failure| Failure { outcome: Outcome::NotApplied, ..failure })?;
-    let holds = put.made_in(&got.record).is_some()
-        || put.expect.is_none_or(|expect| looks_like(&got.record, expect, got.now_ms));
+    let holds =
+        put.made_in(&got.record).is_some() || put.finds_as_expected(&got.record, got.mode, got.now_ms);
     if holds { Ok(got) } else { Err(Failure::not_applied(Reason::Unexpected)) }
 }
 
@@ -47,22 +47,19 @@ async fn strictly(node: &Node, partition: PartitionId, put: &Put, deadline: Mono
     get(node, partition, read, deadline).await
 }
 
-fn looks_like(record: &Record, expect: Expect, now_ms: u64) -> bool {
-    let tagged = |tag| !record.siblings().is_empty() && record.tag() == tag;
-    match expect {
-        Expect::Absent => record.values(now_ms).next().is_none(),
-        Expect::Present => record.values(now_ms).next().is_some(),
-        Expect::Tag(tag) => tagged(tag),
-        Expect::NotTag(tag) => !tagged(tag),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use gramme_core::bucket::Mode;
     use gramme_core::record::checksum;
-    use gramme_core::{Content, Context, Dot, Incarnation, NodeId, RequestId, Sibling, Stamp};
+    use gramme_core::{Content, Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling, Stamp};
+    use gramme_wire::Expect;
+
+    fn looks_like(record: &Record, expect: Expect, now_ms: u64) -> bool {
+        let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));
+        Put { expect: Some(expect), ..put }.finds_as_expected(record, Mode::Siblings, now_ms)
+    }
 
     fn written(incarnation: u64, content: Content) -> Record {
         let sibling = Sibling {
@@ -104,6 +101,20 @@ mod tests {
             ];
             assert_eq!(conditions.map(|expect| looks_like(&record, expect, 10)), holds, "{record:?}");
         }
+    }
+
+    /// `restore --anew` once skipped such a key, though every read said that it had no value.
+    #[test]
+    fn a_value_that_a_later_delete_hides_is_absent() {
+        let mut delete = written(2, Content::Tombstone).siblings()[0].clone();
+        delete.stamp = Stamp::from_ms(2);
+        let both = written(1, Content::Value(Bytes::from_static(b"v"))).put(&Context::blind(), delete);
+        let put = Put::new(Key::new("b", b"k").expect("a sound key"), Content::Tombstone, RequestId(9));
+        let put = Put { expect: Some(Expect::Absent), ..put };
+        assert_eq!(
+            [Mode::Lww, Mode::Siblings].map(|mode| put.finds_as_expected(&both, mode, 10)),
+            [true, false]
+        );
     }
 
     #[test]

@@ -17,7 +17,7 @@ use gramme_core::limits::{
 use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
 use gramme_storage::EngineError;
-use gramme_wire::{Put, Reason};
+use gramme_wire::{Expect, Put, Reason};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -104,7 +104,14 @@ impl Replica {
         }
         let is_new = |sibling: &Sibling| found.as_ref().is_some_and(|it| !it.clock.covers(sibling.dot));
         // Another client may have written since the coordinator compared the value for a conditional put.
-        if put.expect.is_some() && local.record().siblings().iter().any(is_new) {
+        let has_changed = match put.expect {
+            None => false,
+            Some(Expect::Elements(_)) => {
+                !put.finds_as_expected(local.record(), settings.mode, self.env.time_ms())
+            }
+            Some(_) => local.record().siblings().iter().any(is_new),
+        };
+        if has_changed {
             return Err(Reason::Unexpected);
         }
         if put.adds.is_some() && !hint_for.is_empty() {

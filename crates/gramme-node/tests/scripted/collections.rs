@@ -5,11 +5,11 @@ mod apart;
 use crate::world::*;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
-use gramme_core::collection::{self, Edit, Edits, Kind, To};
+use gramme_core::collection::{self, Edit, Edits, Expected, Kind, To};
 use gramme_core::{Content, Context, Key, Record, RequestId};
 use gramme_node::request::{Get, Request, Response};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT};
-use gramme_wire::{Body, PeerReply, PeerRequest, Put};
+use gramme_wire::{Body, Expect, PeerReply, PeerRequest, Put};
 use std::collections::BTreeMap;
 
 /// Changes fields of a hash: to this text, or removes them if there is none.
@@ -312,4 +312,24 @@ fn elements_can_be_removed_from_a_collection_that_two_sides_have_made_too_large(
     assert_eq!(bring(&told[0], &first, &second), PeerReply::Merge);
     assert!(!is_taken(3, edit(28..29, Some("more"), 3)));
     assert!(is_taken(4, edit(0..1, None, 4)));
+}
+
+/// A pop once began again after each push, so busy producers starved the workers of a queue.
+#[test]
+fn a_write_that_expects_its_elements_fails_only_if_these_change_before_it() {
+    for (meanwhile, is_applied) in [(9, true), (3, false)] {
+        let (first, second) = (Story::at_home(), Story::at_second_home());
+        written(&first, &[&second], edit(0..4, Some("old"), 1));
+        first.lose(&first.list[2..3]);
+        let Request::Put(put) = edit(3..4, None, 2) else { panic!("a put") };
+        let read = collection::shown(&held(&first), 0);
+        let expected = Expected::of(read.as_deref(), put.edits.as_ref().expect("it has edits"), None);
+        let taking = first.asks(write(Put { expect: Some(Expect::Elements(expected)), ..*put }));
+        let reads = first.heard();
+        first.asks(edit(meanwhile..meanwhile + 1, Some("new"), 3));
+        reads.iter().for_each(|said| first.answers(said, bring(said, &first, &second)));
+        talk(&[&first, &second]);
+        assert_eq!(matches!(taking.response(), Response::Done(_)), is_applied);
+        assert_eq!(fields_of(&held(&second)).contains_key("field 0003"), !is_applied);
+    }
 }

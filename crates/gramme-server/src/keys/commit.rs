@@ -5,6 +5,7 @@
 //! client has changed it, the key is read again, and all commands run again on its new value. Values are written before
 //! keys are deleted, so that a reader always finds a renamed key under one of its names.
 
+use super::busy::Part;
 use super::client::KeyClient;
 use super::current::{Current, Expiry};
 use super::draft::{Change, Command, Draft, Expires, Found, Looks, Over, new_sibling};
@@ -12,7 +13,7 @@ use crate::service::of_several;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::collection::Edits;
+use gramme_core::collection::{Edits, Expected, elements_of};
 use gramme_core::limits::{REQUEST_MS, RESP_COMMAND_BYTES_MAX, SPENT_MAX, UNREAD_PAUSE_BYTES};
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, Outcome, RequestId, Sibling, collection};
@@ -68,6 +69,7 @@ pub(crate) async fn commit<C: Command>(
     let queues = &client.shard.service.redis.busy;
     let written = || commands.iter().filter(|it| it.writes()).flat_map(|it| it.keys()).flatten();
     let mut alone = queues.wait(written().cloned()).await;
+    let mut has_queued = false;
     for _ in 0..ATTEMPTS_MAX {
         work.read(unread, only_presence).await?;
         if work.written.is_empty() {
@@ -83,10 +85,19 @@ pub(crate) async fn commit<C: Command>(
         }
         unread = match draft.into_changes() {
             Ok(changes) => {
-                let stale = work.write(changes).await?;
+                let part = changes.iter().find_map(|(key, change)| Some((key.clone(), part_of(change)?)));
+                let stale = match &part {
+                    Some(part) if !has_queued && queues.has(part) => vec![part.0.clone()],
+                    _ => work.write(changes).await?,
+                };
                 if !stale.is_empty() {
                     drop(alone);
-                    alone = queues.queue(written().cloned().chain(stale.iter().cloned())).await;
+                    let whole = written().cloned().chain(stale.clone()).map(|key| (key, Part::Whole));
+                    alone = match part {
+                        Some(part) => queues.queue([part].into_iter()).await,
+                        None => queues.queue(whole).await,
+                    };
+                    has_queued = true;
                 }
                 stale
             }
@@ -126,6 +137,15 @@ fn unread<C: Command>(commands: &[&C], found: &Found) -> Vec<Key> {
         }
     }
     unread.into_iter().cloned().collect()
+}
+
+/// Returns the part of a key that a change relies on, if that is not the whole.
+fn part_of(change: &Change) -> Option<Part> {
+    match (change.over, &change.edits) {
+        (Over::Elements(Some(index)), _) => Some(Part::Index(index)),
+        (Over::Elements(None), Some((edits, _))) => Some(Part::Element(edits.list.first()?.name.clone())),
+        _ => None,
+    }
 }
 
 struct Work<'e, 'c> {
@@ -316,7 +336,13 @@ impl Work<'_, '_> {
             (None, _) if (self.is_watched)(key) => (None, found.map(unchanged)),
             (None, Over::Anything) => (None, None),
             (None, Over::Found | Over::Same(_)) => (found.map(|got| got.context.clone()), None),
-            (None, Over::Unchanged) => (None, Some(found.map_or(Expect::Absent, unchanged))),
+            (None, Over::Elements(index)) if let Some((edits, _)) = edits => {
+                let held = found.and_then(|got| Current::of(got).sibling()).and_then(elements_of);
+                (None, Some(Expect::Elements(Expected::of(held.map(|it| &**it), edits, *index))))
+            }
+            (None, Over::Unchanged | Over::Elements(_)) => {
+                (None, Some(found.map_or(Expect::Absent, unchanged)))
+            }
         };
         // Another run of the commands may have changed other elements. What others have added since then stays.
         let again = self.written.get(key).and_then(|(written, _)| {

@@ -114,6 +114,9 @@ pub(super) enum Over {
     Found,
     /// What was read, if the key has not changed since. Otherwise the commands run again.
     Unchanged,
+    /// The elements that the change names, if they have not changed since, and the first is still at this index. Otherwise the commands
+    /// run again.
+    Elements(Option<i64>),
     /// The value with this stamp by itself, with another time to live. The stamp stays. So if others write the key
     /// meanwhile, their value is newer, and readers see it.
     Same(Stamp),
@@ -198,7 +201,13 @@ impl<'f> Draft<'f> {
     }
 
     /// Returns what the commands have changed, or which keys must be read before they run again.
-    pub(super) fn into_changes(self) -> Result<BTreeMap<Key, Change>, Vec<Key>> {
+    pub(super) fn into_changes(mut self) -> Result<BTreeMap<Key, Change>, Vec<Key>> {
+        // The answers of the other commands may depend on any element.
+        for change in
+            self.changes.values_mut().filter(|it| self.ran > 1 && matches!(it.over, Over::Elements(_)))
+        {
+            change.over = Over::Unchanged;
+        }
         if self.lacking.is_empty() { Ok(self.changes) } else { Err(self.lacking.into_iter().collect()) }
     }
 

@@ -8,6 +8,24 @@ use gramme_core::{Dot, Record, Stamp};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
+/// What a command's changes of a collection depend on. It runs again if somebody else changes that meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Relies {
+    OnNothing,
+    /// On the elements that it changes.
+    OnNamed,
+    /// On these, and on their places: the first has this index, and the others follow. Below 0 both go from the end.
+    OnIndex(i64),
+    OnAll,
+}
+
+impl Relies {
+    /// Returns this if a command has found as many elements as it wanted. Otherwise it also relies on there being no more.
+    pub(crate) fn if_found(self, found: usize, wanted: usize) -> Relies {
+        if found == wanted { self } else { Relies::OnAll }
+    }
+}
+
 impl Draft<'_> {
     /// Returns the elements of the collection under a key, and none if the key has no value.
     pub(crate) fn members(&self, at: usize, kind: Kind) -> Result<Arc<Elements>, Unchanged> {
@@ -15,14 +33,13 @@ impl Draft<'_> {
         elements_of(held).filter(|held| held.kind() == kind).cloned().ok_or(Unchanged::WrongKind)
     }
 
-    /// Changes elements of a collection. The others stay, and so does its expiry. `relies` says that the changes depend on what
-    /// the command has seen: then it runs again if somebody else changes the key meanwhile.
+    /// Changes elements of a collection. The others stay, and so does its expiry.
     pub(crate) fn edit_members(
         &mut self,
         at: usize,
         kind: Kind,
         list: Vec<Edit>,
-        relies: bool,
+        relies: Relies,
     ) -> Result<(), Unchanged> {
         let mut members = self.members(at, kind)?;
         let changed = Arc::make_mut(&mut members);
@@ -31,16 +48,23 @@ impl Draft<'_> {
         }
         let held = self.current(at).sibling().cloned();
         let before = self.take_change(at);
-        let (is_there, relies) = (held.is_some(), relies || self.is_script());
+        let over_found = match relies {
+            _ if self.is_script() => Over::Unchanged,
+            Relies::OnNothing => Over::Anything,
+            Relies::OnNamed if before.is_none() => Over::Elements(None),
+            Relies::OnIndex(index) if before.is_none() => Over::Elements(Some(index)),
+            _ => Over::Unchanged,
+        };
+        let is_there = held.is_some();
         let by_bucket = before.as_ref().map_or(held.is_none(), |change| change.by_bucket);
         let mut sibling =
             held.unwrap_or_else(|| new_sibling(Content::Tombstone, self.now_ms(), self.usual_ttl_ms()));
         collection::fill(&mut sibling, members);
-        let over_found = if relies { Over::Unchanged } else { Over::Anything };
         let new = |list| Edits { kind, clears: false, list };
         let (over, edits, expires) = match before {
             None => (over_found, new(list), Expires::AsBefore),
             Some(Change { edits: Some((mut edits, expires)), over, .. }) => {
+                let relies = over_found != Over::Anything || matches!(over, Over::Elements(_));
                 let over = if relies && !edits.clears { Over::Unchanged } else { over };
                 edits.list.extend(list);
                 // A collection that has lost everything begins anew, also with its time to live.

@@ -67,6 +67,33 @@ fn each_item_goes_to_one_of_those_who_wait() {
     transcript(&mut pushes, &[("LLEN jobs", ":1")]);
 }
 
+#[test]
+fn workers_get_the_jobs_of_busy_producers_once_and_in_order() {
+    let cluster = Cluster::start(&ONE);
+    let (address, each) = (cluster.resp(0), 60);
+    let taken: Vec<Vec<String>> = std::thread::scope(|threads| {
+        for producer in 0..3 {
+            let mut redis = Redis::connect(address);
+            threads.spawn(move || {
+                (0..each).for_each(|n| _ = redis.ask(&format!("LPUSH jobs {producer}-{n:02}")))
+            });
+        }
+        let worker = |mut redis: Redis| move || (0..each).map(|_| redis.ask("BRPOP jobs 0")).collect();
+        let workers = [(); 3].map(|()| threads.spawn(worker(Redis::connect(address))));
+        workers.into_iter().map(|worker| worker.join().unwrap()).collect()
+    });
+    for (jobs, producer) in taken.iter().flat_map(|jobs| (0..3).map(move |producer| (jobs, producer))) {
+        assert!(
+            jobs.iter().filter(|job| job.starts_with(&format!("[jobs {producer}-"))).is_sorted(),
+            "{jobs:?}"
+        );
+    }
+    assert_eq!(
+        taken.iter().flatten().filter(|job| job.starts_with("[jobs ")).collect::<BTreeSet<_>>().len(),
+        3 * each
+    );
+}
+
 /// The answer does not fit into the buffers of the connection. So the node knows that the worker does not have it.
 #[test]
 fn jobs_that_their_worker_has_not_read_come_back() {

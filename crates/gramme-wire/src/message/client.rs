@@ -1,12 +1,13 @@
 //! A client's write and its result, as nodes pass them on.
 
 use bytes::Bytes;
-use gramme_core::bucket::Level;
-use gramme_core::collection::{Edits, To};
+use gramme_core::bucket::{Level, Mode};
+use gramme_core::collection::{self, Edits, Expected, To};
 use gramme_core::hlc::Stamp;
 use gramme_core::limits::SIBLING_BYTES_VALUES_MAX;
 use gramme_core::record::{Content, Spent, checksum};
 use gramme_core::{Context, Dot, Key, NodeId, Outcome, Record, RequestId};
+use gramme_core::{View, counter};
 use std::fmt;
 
 /// A client's write. The node that receives it from the client builds this value, and may forward it to a coordinator.
@@ -91,6 +92,28 @@ impl Put {
         self.edits.as_ref().is_some_and(|edits| self.content == Content::Tombstone || takes(edits))
     }
 
+    /// Whether a record is as this write expects it, if it expects anything.
+    pub fn finds_as_expected(&self, record: &Record, mode: Mode, now_ms: u64) -> bool {
+        let tagged = |tag| !record.siblings().is_empty() && record.tag() == tag;
+        // Siblings may have values and yet show none together, or the other way round.
+        let has_value = || {
+            let mut shown = record.clone();
+            counter::show(&mut shown, now_ms);
+            collection::show(&mut shown, now_ms);
+            !matches!(shown.view(mode, now_ms), View::Missing | View::Deleted)
+        };
+        self.expect.is_none_or(|expect| match expect {
+            Expect::Absent => !has_value(),
+            Expect::Present => has_value(),
+            Expect::Tag(tag) => tagged(tag),
+            Expect::NotTag(tag) => !tagged(tag),
+            Expect::Elements(expected) => {
+                let held = collection::shown(record, now_ms);
+                self.edits.as_ref().is_some_and(|edits| expected.holds(held.as_deref(), edits))
+            }
+        })
+    }
+
     /// Looks for this write in a record and returns its dot. Returns the default dot if the write was overwritten and the
     /// record only remembers its request id, and `None` if the record does not know the write.
     pub fn made_in(&self, record: &Record) -> Option<Dot> {
@@ -118,6 +141,8 @@ pub enum Expect {
     Tag(u64),
     /// Any other siblings, or none.
     NotTag(u64),
+    /// The elements that the write changes are as its client has read them. The others may be anything.
+    Elements(Expected),
 }
 
 /// How many nodes answered a request.

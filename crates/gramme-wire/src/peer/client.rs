@@ -7,7 +7,7 @@ use crate::message::{Done, Expect, Failure, Put, Reason};
 use crate::outgoing::FrameWriter;
 use gramme_core::bucket::Level;
 use gramme_core::codec::{BadBytes, Reader, read_clock, write_clock};
-use gramme_core::collection::{Edit, Edits, Kind, To};
+use gramme_core::collection::{Edit, Edits, Expected, Kind, To};
 use gramme_core::hlc::Stamp;
 use gramme_core::limits::{EXPLAIN_LINES_MAX, META_ENTRIES_MAX, SPENT_MAX};
 use gramme_core::record::{Content, Spent};
@@ -52,6 +52,12 @@ pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
         Some(Expect::NotTag(tag)) => {
             w.u8(EXPECT_NOT_TAG);
             w.u64(tag);
+        }
+        Some(Expect::Elements(Expected { checksum, index })) => {
+            w.u8(EXPECT_ELEMENTS);
+            w.u64(checksum);
+            w.u8(index.is_some().into());
+            index.into_iter().for_each(|index| w.u64(index as u64));
         }
     }
     w.slice(&put.content_type);
@@ -174,6 +180,10 @@ fn read_expect(r: &mut Source<'_>) -> Result<Expect, BadBytes> {
         EXPECT_PRESENT => Ok(Expect::Present),
         EXPECT_TAG => Ok(Expect::Tag(r.r.u64()?)),
         EXPECT_NOT_TAG => Ok(Expect::NotTag(r.r.u64()?)),
+        EXPECT_ELEMENTS => Ok(Expect::Elements(Expected {
+            checksum: r.r.u64()?,
+            index: if r.flag()? { Some(r.r.u64()? as i64) } else { None },
+        })),
         _ => Err(BadBytes::Malformed),
     }
 }
@@ -368,3 +378,4 @@ const EXPECT_ABSENT: u8 = 0;
 const EXPECT_PRESENT: u8 = 1;
 const EXPECT_TAG: u8 = 2;
 const EXPECT_NOT_TAG: u8 = 3;
+const EXPECT_ELEMENTS: u8 = 4;

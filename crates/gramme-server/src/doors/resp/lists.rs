@@ -8,7 +8,7 @@ use super::command::Action;
 use super::numbers::integer;
 use super::reply::Reply;
 use super::word;
-use crate::keys::Draft;
+use crate::keys::{Draft, Relies};
 use crate::random;
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To, items};
@@ -32,6 +32,11 @@ impl End {
             _ => Err(Reply::err("syntax error")),
         }
     }
+
+    /// Returns what a command relies on that takes items from this end.
+    fn relied_on(self) -> Relies {
+        Relies::OnIndex(if self == End::Left { 0 } else { -1 })
+    }
 }
 
 fn look(run: impl Fn(&Elements) -> Result<Reply, Reply> + 'static) -> Action {
@@ -42,7 +47,7 @@ fn list(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
     draft.members(at, Kind::List).map_err(unchanged)
 }
 
-fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>, relies: bool) -> Result<(), Reply> {
+fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>, relies: Relies) -> Result<(), Reply> {
     if edits.is_empty() {
         Ok(())
     } else {
@@ -79,7 +84,8 @@ fn push(args: &[Bytes], end: End, needs_list: bool) -> Action {
         if needs_list && before.is_empty() {
             return Ok(Reply::Integer(0));
         }
-        edit(draft, 0, added(&before, end, &values, drawn), needs_list)?;
+        let relies = if needs_list { Relies::OnAll } else { Relies::OnNothing };
+        edit(draft, 0, added(&before, end, &values, drawn), relies)?;
         Ok(Reply::Integer((before.len() + values.len()) as i64))
     })
 }
@@ -205,9 +211,10 @@ pub(super) fn lset(args: &[Bytes]) -> Result<Action, Reply> {
         if list.is_empty() {
             return Err(Reply::err("no such key"));
         }
-        let found = place(&list, index.clone()?).and_then(|at| list.at(at));
+        let index = index.clone()?;
+        let found = place(&list, index).and_then(|at| list.at(at));
         let (name, _) = found.ok_or_else(|| Reply::err("index out of range"))?;
-        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], true)?;
+        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], Relies::OnIndex(index))?;
         Ok(Reply::Ok)
     }))
 }
@@ -234,7 +241,7 @@ pub(super) fn linsert(args: &[Bytes]) -> Result<Action, Reply> {
             (Some((last, _)), None) => items::after(Some(&last), drawn),
             (None, first) => items::before(first.as_ref().map(|(name, _)| &name[..]), drawn),
         };
-        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], true)?;
+        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], Relies::OnAll)?;
         Ok(Reply::Integer(list.len() as i64 + 1))
     }))
 }
@@ -248,9 +255,9 @@ pub(super) fn lrem(args: &[Bytes]) -> Result<Action, Reply> {
         let list = list(draft, 0)?;
         let equal = from(&list, end).filter(|(_, _, item)| *item == value).take(count);
         let edits: Vec<Edit> = equal.map(|(_, name, _)| gone(name)).collect();
-        let removed = edits.len() as i64;
-        edit(draft, 0, edits, true)?;
-        Ok(Reply::Integer(removed))
+        let removed = edits.len();
+        edit(draft, 0, edits, Relies::OnNamed.if_found(removed, count))?;
+        Ok(Reply::Integer(removed as i64))
     }))
 }
 
@@ -263,7 +270,7 @@ pub(super) fn ltrim(args: &[Bytes]) -> Result<Action, Reply> {
         let names =
             |from: usize, count: usize| list.iter_from(from).take(count).map(|(name, _)| gone(name.clone()));
         let edits = names(0, stays.start).chain(names(stays.end, list.len() - stays.end)).collect();
-        edit(draft, 0, edits, true)?;
+        edit(draft, 0, edits, Relies::OnAll)?;
         Ok(Reply::Ok)
     }))
 }

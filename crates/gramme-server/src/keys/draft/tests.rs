@@ -1,6 +1,7 @@
 //! What the changes of a draft replace, and what commands see of earlier ones.
 
 use super::*;
+use crate::keys::Relies;
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{Elements, Kind};
 use gramme_core::record::checksum;
@@ -113,10 +114,10 @@ fn list() -> Found {
     found_with(Content::Elements(elements.into()))
 }
 
-const PUSH: Step = (Looks::Values, |draft| edit(draft, b"3", To::Value(Bytes::new()), false));
-const POP: Step = (Looks::Values, |draft| edit(draft, b"1", To::Gone, true));
+const PUSH: Step = (Looks::Values, |draft| edit(draft, b"3", To::Value(Bytes::new()), Relies::OnNothing));
+const POP: Step = (Looks::Values, |draft| edit(draft, b"1", To::Gone, Relies::OnIndex(0)));
 
-fn edit(draft: &mut Draft<'_>, name: &'static [u8], to: To, relies: bool) {
+fn edit(draft: &mut Draft<'_>, name: &'static [u8], to: To, relies: Relies) {
     let edit = Edit { name: Bytes::from_static(name), to };
     draft.edit_members(0, Kind::List, vec![edit], relies).unwrap();
 }
@@ -128,7 +129,8 @@ fn who_takes_an_item_relies_on_the_list_whatever_the_transaction_did_before() {
     let delete: Step = (Looks::Presence, |draft| _ = draft.delete(0));
     for (commands, expected) in [
         (&[PUSH][..], Over::Anything),
-        (&[POP], Over::Unchanged),
+        (&[POP], Over::Elements(Some(0))),
+        (&[POP, (Looks::Values, |_| {})], Over::Unchanged),
         (&[PUSH, POP], Over::Unchanged),
         (&[expire, POP], Over::Unchanged),
         (&[expire, PUSH], Over::Anything),
@@ -155,7 +157,9 @@ fn an_item_leaves_its_list_after_it_has_come_to_another() {
 fn each_change_of_a_collection_costs_the_same() {
     let add: Step = (Looks::Values, |draft| {
         let name = draft.members(0, Kind::Set).unwrap().len().to_string().into();
-        draft.edit_members(0, Kind::Set, vec![Edit { name, to: To::Value(Bytes::new()) }], false).unwrap();
+        draft
+            .edit_members(0, Kind::Set, vec![Edit { name, to: To::Value(Bytes::new()) }], Relies::OnNothing)
+            .unwrap();
         draft.expire(0, Expiry::At(9000));
     });
     let delete: Step = (Looks::Presence, |draft| _ = draft.delete(0));

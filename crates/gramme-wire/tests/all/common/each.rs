@@ -5,7 +5,7 @@ use gramme_core::bucket::{BucketFact, BucketSettings, Level, Mode};
 use gramme_core::closed::{Closed, End};
 use gramme_core::codec::Mark;
 use gramme_core::collection::fetch::Wanted;
-use gramme_core::collection::{Edit, Edits, Kind, To};
+use gramme_core::collection::{Edit, Edits, Expected, Kind, To};
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
 use gramme_core::gossip::{self, Line, Name, NodeFact, PARTS};
 use gramme_core::paxos::{Accepted, Ballot, Decree, Proposal, Reply, Request, Says, Settled};
@@ -473,7 +473,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             "forward_adds_named",
             Body::Request(PeerRequest::Forward { put: Box::new(Put { is_named: true, ..addition }) }),
         ),
-        ("forward_edits", Body::Request(PeerRequest::Forward { put: Box::new(edited) })),
+        ("forward_edits", Body::Request(PeerRequest::Forward { put: Box::new(edited.clone()) })),
         ("unknown", Body::Reply(PeerReply::Unknown)),
         (
             "changed",
@@ -512,6 +512,15 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             }),
         ),
         ("fetch_reply", Body::Reply(PeerReply::Fetch { page: Bytes::from_static(b"page") })),
+        (
+            "forward_expects_elements",
+            Body::Request(PeerRequest::Forward {
+                put: Box::new(Put {
+                    expect: Some(Expect::Elements(Expected { checksum: 7, index: Some(-1) })),
+                    ..edited
+                }),
+            }),
+        ),
     ];
     bodies
         .into_iter()

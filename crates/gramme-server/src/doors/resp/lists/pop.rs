@@ -5,7 +5,7 @@ use crate::doors::resp::collections::{change, count_of, of_several};
 use crate::doors::resp::command::Action;
 use crate::doors::resp::reply::Reply;
 use crate::doors::resp::session::wrong_number;
-use crate::keys::Draft;
+use crate::keys::{Draft, Relies};
 use crate::random;
 use bytes::Bytes;
 use std::ops::Range;
@@ -51,7 +51,12 @@ pub(in crate::doors::resp) fn pop_first(
         if !list.is_empty() {
             let (names, items): (Vec<Bytes>, Vec<Bytes>) =
                 from(&list, end).take(count).map(|(_, name, item)| (name, item)).unzip();
-            edit(draft, at, names.into_iter().map(gone).collect(), true)?;
+            edit(
+                draft,
+                at,
+                names.into_iter().map(gone).collect(),
+                end.relied_on().if_found(items.len(), count),
+            )?;
             return Ok(Some((at, items)));
         }
     }
@@ -95,10 +100,10 @@ pub(in crate::doors::resp) fn move_one(
     let Some((_, name, item)) = from(&source, end).next() else { return Ok(None) };
     let arrives = added(&*list(draft, 1)?, to, std::slice::from_ref(&item), drawn);
     if draft.is_same(0, 1) {
-        edit(draft, 0, [arrives, vec![gone(name)]].concat(), true)?;
+        edit(draft, 0, [arrives, vec![gone(name)]].concat(), Relies::OnAll)?;
     } else {
-        edit(draft, 1, arrives, false)?;
-        edit(draft, 0, vec![gone(name)], true)?;
+        edit(draft, 1, arrives, Relies::OnNothing)?;
+        edit(draft, 0, vec![gone(name)], end.relied_on())?;
     }
     Ok(Some(item))
 }
