@@ -48,7 +48,8 @@ impl core::error::Error for BadBytes {}
 pub fn encode_record(record: &Record) -> Bytes {
     let fixed =
         24 + 24 * record.clock.intervals().len() + 80 * record.siblings().len() + record.spent().bytes_max();
-    let mut w = Writer::with_capacity(fixed + record.content_bytes());
+    let elsewhere: usize = record.summaries().map(|(_, summary)| summary.bytes() as usize).sum();
+    let mut w = Writer::with_capacity(fixed + record.content_bytes() - elsewhere);
     write_record(&mut w, record);
     w.into_bytes()
 }

@@ -85,6 +85,18 @@ pub struct Edit {
     pub to: To,
 }
 
+impl Edit {
+    /// Returns the edit with bytes of its own. An element that stays in memory would keep a whole socket buffer there.
+    fn detached(&self) -> Edit {
+        let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+        match &self.to {
+            To::Gone => self.clone(),
+            To::Value(value) => Edit { name: copy(&self.name), to: To::Value(copy(value)) },
+            To::Sum(by) => Edit { name: copy(&self.name), to: To::Sum(*by) },
+        }
+    }
+}
+
 /// What becomes of an element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum To {
@@ -239,7 +251,9 @@ pub fn write(
             }
             let mut elements = held.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
             for edit in list {
-                elements.edit(edit, sibling.dot, sibling.stamp, kept).map_err(Unchanged::NoSum)?;
+                elements
+                    .edit(&edit.detached(), sibling.dot, sibling.stamp, kept)
+                    .map_err(Unchanged::NoSum)?;
             }
             Some(Arc::new(elements))
         }

@@ -197,3 +197,14 @@ fn a_fallback_that_has_handed_over_its_hint_claims_no_more_than_its_next_write()
     home.record = home.record.join(&fallback.record);
     assert_eq!(home.shown(), "book=red hat=grey", "and what was removed stays so");
 }
+
+/// Each member of a large collection once kept the 16 KiB alive in which its command had arrived.
+#[test]
+fn an_element_does_not_keep_the_buffer_of_its_request() {
+    let (mut home, buffer) = (Home::new(1), Bytes::from(b"HSET hash name ann".to_vec()));
+    let list = Vec::from([Edit { name: buffer.slice(10..14), to: To::Value(buffer.slice(15..)) }]);
+    let edits = Edits { kind: Kind::Hash, clears: false, list };
+    home.write(None, Change::Edit { edits: &edits, first: 0, expiry: None }).expect("nothing is there");
+    drop(edits);
+    assert!(buffer.is_unique() && home.shown() == "name=ann");
+}

@@ -2,7 +2,7 @@
 
 use crate::common::{dot, with_content};
 use bytes::Bytes;
-use gramme_core::codec::Writer;
+use gramme_core::codec::{Writer, encode_record};
 use gramme_core::collection::fetch::{Fetch, Wanted, answer};
 use gramme_core::collection::rows::{self, Row};
 use gramme_core::collection::{Changes, Edit, Edits, Elements, Expected, Kind, To};
@@ -148,6 +148,14 @@ fn a_condition_on_elements_holds_whatever_happens_to_the_others() {
     assert!(!holds(&[19], Some(-1), &[(20..21, true)]), "it is no longer the last");
     assert!(!holds(&[15], None, &[(15..16, true)]), "it was written again");
     assert!(!holds(&[5], None, &[(5..6, true)]), "it was not there");
+}
+
+/// Each write once took a buffer for all elements, and kept it while a home was silent: a gigabyte within seconds.
+#[test]
+fn a_record_with_a_summary_takes_no_memory_for_the_elements() {
+    let record = record_of(&[members(2000)]).summarized();
+    let taken = allocation_counter::measure(|| drop(encode_record(&record))).bytes_total;
+    assert!(taken < 1000, "{taken} bytes");
 }
 
 #[test]

@@ -267,7 +267,8 @@ impl Work<'_, '_> {
             Err(_) if self.is_unknown(key, &again).await => {
                 Err(Box::new(Failure::not_applied(Reason::Unexpected)))
             }
-            Err(_) => done,
+            // The client has set no condition, so it hears of the silence.
+            Err(_) => done.map_err(|failure| Box::new(Failure { reason: Reason::Unavailable, ..*failure })),
             applied => applied,
         }
     }

@@ -20,7 +20,7 @@ impl Elements {
         let mut r = Reader::new(bytes);
         let (kind, len, bytes) = (Kind::of_letter(r.u8()?)?, r.count(usize::MAX)?, r.varint()?);
         r.end()?;
-        if len == 0 {
+        if len == 0 || bytes > u32::MAX.into() {
             return Err(BadBytes::Malformed);
         }
         Ok(Elements { bytes, checksum, elsewhere: Some(len), ..Elements::new(kind) })
