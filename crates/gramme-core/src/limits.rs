@@ -15,6 +15,8 @@ pub const VALUE_BYTES_MAX: usize = 16 << 20;
 pub const COLLECTION_BYTES_MAX: u64 = 24 << 20;
 /// Bytes of a collection that homes keep in one row. In a larger one each element has a row, so that a change writes little.
 pub const COLLECTION_ROW_BYTES_MAX: u64 = 8 << 10;
+/// Bytes of an element's name that stand in the key of its row. A longer name stands in the row's value.
+pub const ELEMENT_ROW_NAME_BYTES_MAX: usize = 512;
 /// How long a node keeps a state of a large collection that was replaced, or that another node has asked for, in milliseconds. Nodes
 /// that are a little behind or ahead then need no more than what has changed.
 pub const COLLECTION_STATE_MS: u64 = 2 * REQUEST_MS;

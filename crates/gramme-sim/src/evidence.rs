@@ -358,10 +358,9 @@ fn take_element(
     value: &Bytes,
     elements: &mut BTreeMap<Bytes, Vec<(Bytes, Row)>>,
 ) -> Result<(), String> {
-    let versions = rows::decode_element(value).map_err(|error| format!("{error:?}"))?;
-    let name = rows::name_in(row);
-    let key = row.slice(5..row.len() - name.len());
-    elements.entry([&row[2..3], &key[..]].concat().into()).or_default().push((name, versions));
+    let element = rows::decode_element(row, value).map_err(|error| format!("{error:?}"))?;
+    let key = row.slice(5..row.len() - rows::name_in(row).len());
+    elements.entry([&row[2..3], &key[..]].concat().into()).or_default().push(element);
     Ok(())
 }
 

@@ -6,13 +6,22 @@
 
 use super::{Elements, Kind, Version};
 use crate::codec::BadBytes;
+use crate::limits::ELEMENT_ROW_NAME_BYTES_MAX;
 use crate::record::Record;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use siphasher::sip128::SipHasher24;
 
 /// The versions of one element in each large sibling.
 pub type Row = Vec<Vec<Version>>;
+
+/// Returns what stands for a long name in the key of its row: its beginning and its hash. `None` if the name stands there itself.
+/// Engines limit their keys, and may keep them all in memory.
+pub fn shortened(name: &[u8]) -> Option<Vec<u8>> {
+    let hash = || SipHasher24::new().hash(name).as_bytes();
+    (name.len() > ELEMENT_ROW_NAME_BYTES_MAX).then(|| [&name[..ELEMENT_ROW_NAME_BYTES_MAX], &hash()].concat())
+}
 
 /// Calls `tell` for each row that may change if a record has the collections `after` in place of `before`: with its name and its new
 /// entries. A row without entries is gone.
@@ -36,8 +45,9 @@ pub fn changed(before: &[&Elements], after: &[&Elements], mut tell: impl FnMut(&
     }
 }
 
-/// Completes a record with summaries from all rows of its elements, in the order of names.
-pub fn filled(record: &Record, rows: Vec<(Bytes, Row)>) -> Result<Record, BadBytes> {
+/// Completes a record with summaries from all rows of its elements.
+pub fn filled(record: &Record, mut rows: Vec<(Bytes, Row)>) -> Result<Record, BadBytes> {
+    rows.sort_by(|one, other| one.0.cmp(&other.0));
     let summaries: Vec<&Arc<Elements>> = record.summaries().map(|(_, summary)| summary).collect();
     let mut all: Vec<Arc<Elements>> = Vec::new();
     let entry = |row: &Row, at: usize| row.get(at).or(row.last()).cloned().unwrap_or_default();

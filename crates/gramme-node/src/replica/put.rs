@@ -9,7 +9,7 @@ use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::codec::{Mark, Writer, mark_of};
-use gramme_core::collection::{self, Changes, Elements, To, Unchanged, elements_of};
+use gramme_core::collection::{self, Changes, Edit, Elements, To, Unchanged, elements_of};
 use gramme_core::counter::{self, Change};
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
@@ -329,8 +329,12 @@ fn check_size(put: &Put, sibling: &Sibling, settings: &BucketSettings) -> Result
     let edits = put.edits.iter().flat_map(|edits| &edits.list);
     // The siblings of a collection may be too large together. Then clients must be able to remove elements.
     let only_removes = edits.clone().all(|edit| edit.to == To::Gone);
-    let largest =
-        edits.map(|edit| if let To::Value(value) = &edit.to { value.len() as u64 } else { 0 }).max();
+    let bytes_of = |edit: &Edit| match &edit.to {
+        To::Value(value) => edit.name.len().max(value.len()),
+        To::Sum(_) => edit.name.len(),
+        To::Gone => 0,
+    };
+    let largest = edits.map(|edit| bytes_of(edit) as u64).max();
     if let Some(bytes) = largest.filter(|&bytes| bytes > settings.value_bytes_max) {
         return Err(Reason::ValueTooLarge { bytes, max: settings.value_bytes_max });
     }

@@ -7,10 +7,11 @@ use crate::data_state::{DataState, HomeCopy};
 use bytes::Bytes;
 use gramme_core::closed::{End, read_end, write_end};
 use gramme_core::codec::{BadBytes, Reader, Writer, decode_record, seal, unseal};
-use gramme_core::collection::rows::Row;
+use gramme_core::collection::rows::{Row, shortened};
 use gramme_core::collection::{Version, read_versions, write_versions};
 use gramme_core::frontier::{read_frontier, write_frontier};
 use gramme_core::gossip::{Entry, Name, read_entry, write_entry};
+use gramme_core::limits::ELEMENT_ROW_NAME_BYTES_MAX;
 use gramme_core::merkle::{Tree, read_tree, write_tree};
 use gramme_core::seen::SeenRow;
 use gramme_core::{Frontier, Incarnation, Key, NodeId, PartitionId, Record, Stamp};
@@ -72,15 +73,15 @@ pub fn element_row(row: &[u8], name: &[u8]) -> Bytes {
     bytes.push(kind);
     bytes.extend_from_slice(&(key.len() as u16).to_be_bytes());
     bytes.extend_from_slice(key);
-    bytes.extend_from_slice(name);
+    bytes.extend_from_slice(shortened(name).as_deref().unwrap_or(name));
     bytes.into()
 }
 
-/// The name of the element in a row of [`element_row`].
-pub fn name_in(row: &[u8]) -> Bytes {
+/// The name of the element in a row of [`element_row`], which may be shortened.
+pub fn name_in(row: &[u8]) -> &[u8] {
     let rest = &row[3.min(row.len())..];
     let key = rest.first_chunk::<2>().map_or(0, |len| u16::from_be_bytes(*len) as usize);
-    Bytes::copy_from_slice(rest.get(2 + key..).unwrap_or_default())
+    rest.get(2 + key..).unwrap_or_default()
 }
 
 /// The row key of a key's record or hint.
@@ -359,21 +360,29 @@ pub fn decode_tree(bytes: &[u8]) -> Result<Tree, BadBytes> {
 }
 
 /// Encodes the versions of one element in each large sibling; see [`gramme_core::collection::rows`].
-pub fn encode_element(entries: &[&[Version]]) -> Bytes {
+pub fn encode_element(name: &[u8], entries: &[&[Version]]) -> Bytes {
     let versions = entries.iter().copied().flatten();
     let mut w = Writer::with_capacity(8 + versions.map(|it| it.value.len() + 32).sum::<usize>());
     w.u8(VERSION);
+    if name.len() > ELEMENT_ROW_NAME_BYTES_MAX {
+        w.slice(name);
+    }
     entries.iter().for_each(|versions| write_versions(&mut w, versions));
     close(w)
 }
 
-/// Reads [`encode_element`] back.
-pub fn decode_element(bytes: &Bytes) -> Result<Row, BadBytes> {
+/// Reads [`encode_element`] back from a row. Also returns the element's name.
+pub fn decode_element(row: &[u8], bytes: &Bytes) -> Result<(Bytes, Row), BadBytes> {
     let (mut r, mut entries) = (unseal(bytes, VERSION)?, Vec::with_capacity(1));
+    let name = if name_in(row).len() > ELEMENT_ROW_NAME_BYTES_MAX { r.slice()? } else { name_in(row) };
     while r.remaining() > 0 {
         entries.push(read_versions(&mut r)?);
     }
-    if entries.iter().all(Vec::is_empty) { Err(BadBytes::Malformed) } else { Ok(entries) }
+    if entries.iter().all(Vec::is_empty) {
+        Err(BadBytes::Malformed)
+    } else {
+        Ok((Bytes::copy_from_slice(name), entries))
+    }
 }
 
 fn close(mut w: Writer) -> Bytes {

@@ -11,6 +11,7 @@ mod cluster;
 mod databases;
 mod http;
 mod join;
+mod large_collections;
 mod life;
 mod lists;
 mod messages;

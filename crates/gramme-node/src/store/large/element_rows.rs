@@ -1,8 +1,6 @@
 //! Reads and writes the rows in which the elements of large collections lie ([`gramme_core::collection::rows`]).
 
-use crate::store::rows::{
-    self, KIND_DATA, KIND_HINT, decode_element, decode_hint, element_row, encode_element,
-};
+use crate::store::rows::{KIND_DATA, KIND_HINT, decode_element, decode_hint, element_row, encode_element};
 use crate::store::{Pages, Store, StoredRecord};
 use bytes::Bytes;
 use gramme_core::Record;
@@ -36,9 +34,9 @@ impl Store {
         let mut pages = pages_of(row);
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {
             for (row, value) in &page.rows {
-                let entries = decode_element(value);
-                is_sound &= entries.is_ok();
-                all.extend(entries.map(|entries| (rows::name_in(row), entries)));
+                let element = decode_element(row, value);
+                is_sound &= element.is_ok();
+                all.extend(element);
             }
         }
         if has_changed.get() {
@@ -93,7 +91,7 @@ pub(crate) fn changed_elements(
     let after: Vec<&Elements> = after.large_collections().map(|it| &**it).collect();
     let mut changed = Vec::new();
     collection::rows::changed(&before, &after, |name, entries| {
-        changed.push((element_row(row, name), (!entries.is_empty()).then(|| encode_element(entries))))
+        changed.push((element_row(row, name), (!entries.is_empty()).then(|| encode_element(name, entries))))
     });
     changed
 }

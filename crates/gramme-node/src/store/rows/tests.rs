@@ -38,20 +38,18 @@ fn a_stored_element_opens_for_ever() {
         adds: true,
         value: Bytes::from_static(b"-5"),
     }];
-    let stored = golden(ELEMENT, ELEMENT_SUM);
-    assert_eq!(
-        (encode_element(&[&versions]), decode_element(&stored)),
-        (stored.clone(), Ok(vec![versions.clone()]))
-    );
-    let in_the_second_sibling = golden(ELEMENT_OF_SIBLINGS, ELEMENT_OF_SIBLINGS_SUM);
-    assert_eq!(encode_element(&[&[], &versions]), in_the_second_sibling);
-    assert_eq!(decode_element(&in_the_second_sibling), Ok(vec![Vec::new(), versions]));
     let key = key_row(PartitionId(3), KIND_DATA, &Key::new("b", b"k").expect("a sound key"));
-    let row = element_row(&key, b"name");
-    assert_eq!(
-        (row.clone(), name_in(&row)),
-        (bytes("0003 22 0003 016 26b 6e616d65"), Bytes::from_static(b"name"))
-    );
+    let opens = |name: &[u8], entries: &[&[Version]], row: &str, value: Bytes| {
+        assert_eq!((element_row(&key, name), encode_element(name, entries)), (bytes(row), value.clone()));
+        let entries = entries.iter().map(|versions| versions.to_vec()).collect();
+        assert_eq!(decode_element(&bytes(row), &value), Ok((Bytes::copy_from_slice(name), entries)));
+    };
+    let row = "0003 22 0003 01 62 6b 6e616d65";
+    opens(b"name", &[&versions], row, golden(ELEMENT, ELEMENT_SUM));
+    opens(b"name", &[&[], &versions], row, golden(ELEMENT_OF_SIBLINGS, ELEMENT_OF_SIBLINGS_SUM));
+    let row = format!("0003 22 0003 01 62 6b {} {LONG_NAME_HASH}", "6e".repeat(512));
+    let value = format!("01 8104 {} {}", "6e".repeat(513), &ELEMENT[3..]);
+    opens(&[b'n'; 513], &[&versions], &row, golden(&value, LONG_NAME_SUM));
 }
 
 #[test]
@@ -250,4 +248,6 @@ const KNOWN_SUM: &str = "262b9aeb";
 const BOOKMARK_SUM: &str = "f2a0f983";
 const INCARNATION_SUM: &str = "734b7a5f";
 const ELEMENT_OF_SIBLINGS_SUM: &str = "e2da137f";
+const LONG_NAME_HASH: &str = "636bf3d9072152e8bbdf88b217414060";
+const LONG_NAME_SUM: &str = "6f45b1e5";
 const ELEMENT_SUM: &str = "2e2279ed";
