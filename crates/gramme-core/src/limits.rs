@@ -12,7 +12,11 @@ pub const VALUE_BYTES_DEFAULT_MAX: usize = 1 << 20;
 /// Bytes of a value in any bucket.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a collection: the names and values of its elements, and 20 more for each.
-pub const COLLECTION_BYTES_MAX: u64 = 24 << 20;
+pub const COLLECTION_BYTES_MAX: u64 = 64 << 20;
+/// Elements of a collection. A home stores or removes all of them in one batch if it gets or deletes the whole.
+pub const COLLECTION_ELEMENTS_MAX: usize = 1 << 20;
+/// Bytes of new elements that go to the other homes with a write. If there are more, the homes fetch them page by page.
+pub const COLLECTION_SENT_BYTES_MAX: usize = 4 << 20;
 /// Bytes of a collection that homes keep in one row. In a larger one each element has a row, so that a change writes little.
 pub const COLLECTION_ROW_BYTES_MAX: u64 = 8 << 10;
 /// Bytes of an element's name that stand in the key of its row. A longer name stands in the row's value.
@@ -95,8 +99,8 @@ const _: () = assert!(
     "a record that coordinators accept must fit a peer frame, or replicas could never converge"
 );
 const _: () = assert!(
-    FRAME_BYTES_MAX > (COLLECTION_SIBLINGS_MAX + 1) * COLLECTION_BYTES_MAX as usize - (1 << 20),
-    "and so must the siblings of a collection"
+    FRAME_BYTES_MAX > COLLECTION_BYTES_MAX as usize + VALUE_BYTES_MAX,
+    "and so must a write of a whole collection"
 );
 /// Bytes that wait to be sent to one peer. Beyond this limit, a node drops messages to that peer and counts them.
 pub const PEER_QUEUE_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
@@ -366,10 +370,11 @@ const _: () = assert!(
     ARRIVING_BYTES_MAX / 2 > RESP_COMMAND_BYTES_MAX + (1 << 20),
     "the largest command must find room"
 );
-/// Bytes of the rows in one request of a restore or an import: any record that homes can send each other.
-pub const RESTORE_BYTES_MAX: usize = FRAME_BYTES_MAX;
-const _: () =
-    assert!(ARRIVING_BYTES_MAX / 2 > RESTORE_BYTES_MAX + (1 << 20), "and so must the largest record");
+/// Bytes of the rows in one request of a restore or an import: the largest collection with its siblings, and some small rows. A request
+/// that is larger than the memory for such requests waits until it has all of that.
+pub const RESTORE_BYTES_MAX: usize =
+    COLLECTION_SIBLINGS_MAX * COLLECTION_BYTES_MAX as usize + VALUE_BYTES_MAX;
+const _: () = assert!(RESTORE_BYTES_MAX >= FRAME_BYTES_MAX, "any other record must fit, too");
 /// Returns how many milliseconds a node may take to read or write a record of this size for a restore: five seconds, and one more for
 /// each MiB.
 pub fn restore_ms(bytes: usize) -> u64 {

@@ -2,6 +2,8 @@
 
 use crate::bucket::Mode;
 use crate::record::{Record, Sibling};
+use crate::{collection, counter};
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 /// What a reader sees of a record.
@@ -17,6 +19,21 @@ pub enum View<'a> {
 }
 
 impl Record {
+    /// Makes a record that was read ready for clients: the siblings of a number or a collection become one value. Nobody may store it.
+    pub fn show(&mut self, now_ms: u64) {
+        counter::show(self, now_ms);
+        collection::show(self, now_ms);
+    }
+
+    /// Whether readers find a value. Siblings may have values and yet show none together, or the other way round.
+    pub fn shows_a_value(&self, mode: Mode, now_ms: u64) -> bool {
+        let mut shown = Cow::Borrowed(self);
+        if self.siblings().len() > 1 {
+            shown.to_mut().show(now_ms);
+        }
+        !matches!(shown.view(mode, now_ms), View::Missing | View::Deleted)
+    }
+
     /// Returns what a reader sees of the record in a bucket of this mode at this time. A value beside a concurrent
     /// tombstone is a value in a `siblings` bucket; in an `lww` bucket the last written sibling decides alone.
     pub fn view(&self, mode: Mode, now_ms: u64) -> View<'_> {

@@ -284,7 +284,8 @@ pub struct Copied {
 #[derive(Clone, Debug)]
 pub struct Restore {
     pub key: Key,
-    pub record: Bytes,
+    /// The caller has checked its values, and that it has all its elements.
+    pub record: Record,
 }
 
 /// The homes and the fallbacks of a key.

@@ -277,7 +277,8 @@ impl Dump {
         let data = self.data.iter_mut().map(|(key, record)| (KIND_ELEMENT, key, record));
         let hints = self.hints.iter_mut().map(|(key, (_, record))| (KIND_HINT_ELEMENT, key, record));
         for (kind, key, record) in data.chain(hints) {
-            let all = elements.remove(&[&[kind], key.as_bytes()].concat()[..]).unwrap_or_default();
+            let mut all = elements.remove(&[&[kind], key.as_bytes()].concat()[..]).unwrap_or_default();
+            all.sort_by(|one, other| one.0.cmp(&other.0));
             match filled(record, all.clone()) {
                 Ok(filled) if all == rows_of(&filled) => *record = filled,
                 _ => self.garbled.push(format!("{key:?}: its record and the rows of its elements differ")),

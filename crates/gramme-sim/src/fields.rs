@@ -71,7 +71,9 @@ impl FieldsClient {
     async fn set(&mut self, host: usize) {
         let (number, first) = (self.number, self.writes * FIELDS);
         let text = |n: u32| Bytes::from(format!("{n:.>60}"));
-        let edit = |n| Edit { name: format!("{number}-{n}").into(), to: To::Value(text(n)) };
+        // Some names are too long for the key of a row.
+        let name = |n: u32| format!("{number}-{n}{}", ".".repeat(if n % 100 == 99 { 600 } else { 0 }));
+        let edit = |n| Edit { name: name(n).into(), to: To::Value(text(n)) };
         self.change(host, (first..first + FIELDS).map(edit).collect(), None).await;
     }
 

@@ -10,8 +10,9 @@ use super::{Edit, Kind, To};
 use crate::counter::{self, NoSum};
 use crate::hlc::Stamp;
 use crate::id::Dot;
-use crate::limits::COLLECTION_ROW_BYTES_MAX;
-use alloc::string::ToString;
+use crate::limits::{COLLECTION_BYTES_MAX, COLLECTION_ELEMENTS_MAX, COLLECTION_ROW_BYTES_MAX};
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -108,6 +109,19 @@ impl Elements {
     /// Whether homes store each element in a row of its own, and tell each other only the summary.
     pub fn is_large(&self) -> bool {
         self.bytes > COLLECTION_ROW_BYTES_MAX
+    }
+
+    /// Says which limit of a collection the elements exceed, if any.
+    pub fn check_size(&self) -> Result<(), String> {
+        match (self.len(), self.bytes) {
+            (len, _) if len > COLLECTION_ELEMENTS_MAX => {
+                Err(format!("a collection may have {COLLECTION_ELEMENTS_MAX} elements, not {len}"))
+            }
+            (_, bytes) if bytes > COLLECTION_BYTES_MAX => Err(format!(
+                "a collection may have {COLLECTION_BYTES_MAX} bytes, names and values together, not {bytes}"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Returns a collection of one element without a name, for readers who only want to know that there is one.

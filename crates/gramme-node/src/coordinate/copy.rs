@@ -5,6 +5,7 @@ use crate::coordinate::list::gather_page;
 use crate::env::Mono;
 use crate::request::{Copied, CopyPage};
 use crate::shard::Node;
+use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::bucket::Level;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
@@ -17,7 +18,8 @@ pub(crate) async fn copy(node: &Node, page: CopyPage, deadline: Mono) -> Result<
     let body = PeerRequest::Copy { after: page.after, keys_max };
     let joined = gather_page(node, page.partition, &body, need, deadline).await?;
     let seen = joined.seen();
-    let (records, next_after) = joined.finish(keys_max.max(1) as usize);
+    let key_of = |name: &Bytes| Key::from_joined(name.clone());
+    let (records, next_after) = joined.finish(node, page.partition, keys_max.max(1) as usize, key_of).await?;
     let entries = records
         .into_iter()
         .map(|(key, record)| Key::from_joined(key).map(|key| (key, record)))

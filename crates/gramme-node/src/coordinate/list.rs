@@ -8,12 +8,13 @@ use crate::live::Live;
 use crate::peers::{Answer, Step};
 use crate::probe::Operation;
 use crate::request::{ListPage, Listed};
-use crate::shard::{Node, local};
+use crate::shard::{Node, fetch, local};
 use bytes::Bytes;
-use gramme_core::codec::decode_record;
+use gramme_core::codec::{BadBytes, decode_record};
+use gramme_core::id::BadKey;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
 use gramme_core::reclaim::{Reply, fill};
-use gramme_core::{Frontier, NodeId, PartitionId, Quorum, Record, Verdict, View};
+use gramme_core::{Frontier, Key, NodeId, PartitionId, Quorum, Record, Verdict};
 use gramme_wire::{Entry, Failure, PeerReply, PeerRequest, Reason};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,7 +27,7 @@ pub(crate) async fn list(node: &Node, page: ListPage, deadline: Mono) -> Result<
     let settings = node.settings(&page.bucket);
     let (mut joined, next_after) = result?;
     let now_ms = node.reading_ms();
-    joined.retain(|_, record| !matches!(record.view(settings.mode, now_ms), View::Missing | View::Deleted));
+    joined.retain(|_, record| record.shows_a_value(settings.mode, now_ms));
     Ok(Listed { entries: joined.into_iter().collect(), next_after, mode: settings.mode, now_ms })
 }
 
@@ -51,7 +52,8 @@ async fn list_page(
         values: page.values,
     };
     let joined = gather_page(node, page.partition, &body, need, deadline).await?;
-    Ok(joined.finish(keys_max as usize))
+    let key_of = |name: &Bytes| Key::new(&page.bucket, name);
+    joined.finish(node, page.partition, keys_max as usize, key_of).await
 }
 
 /// Asks the homes of a partition for a page of its rows, until `need` of them have answered.
@@ -117,8 +119,8 @@ fn best_homes(node: &Node, live: &Live, partition: PartitionId) -> VecDeque<Node
 pub(super) struct Joined {
     /// The time up to which expired values count as deleted.
     past_ms: u64,
-    /// The records in each answer, with the frontier of the home that sent it.
-    pages: Vec<(BTreeMap<Bytes, Record>, Frontier)>,
+    /// The records in each answer, with the home that sent it and its frontier.
+    pages: Vec<(BTreeMap<Bytes, Record>, NodeId, Frontier)>,
     /// The smallest last key of all pages that were cut off; `None` if no page was.
     horizon: Option<Bytes>,
     /// For a backup: one hash from each home, of the writes that it had seen.
@@ -146,7 +148,7 @@ impl Joined {
         };
         let frontier = if complete { frontier } else { Frontier::none() };
         let last = entries.last().map(|entry| entry.key.clone());
-        if self.add(entries, frontier).is_err() {
+        if self.add(entries, from, frontier).is_err() {
             return quorum.fail(from);
         }
         if let Some(last) = last.filter(|_| more) {
@@ -160,12 +162,12 @@ impl Joined {
         }
     }
 
-    fn add(&mut self, entries: Vec<Entry>, frontier: Frontier) -> Result<(), gramme_core::codec::BadBytes> {
+    fn add(&mut self, entries: Vec<Entry>, from: NodeId, frontier: Frontier) -> Result<(), BadBytes> {
         let mut page = BTreeMap::new();
         for entry in entries {
             page.insert(entry.key, decode_record(&entry.record)?);
         }
-        self.pages.push((page, frontier));
+        self.pages.push((page, from, frontier));
         Ok(())
     }
 
@@ -182,14 +184,21 @@ impl Joined {
         let replies: Vec<Reply<'_>> = self
             .pages
             .iter()
-            .map(|(page, frontier)| Reply { record: page.get(key).unwrap_or(&nothing), frontier })
+            .map(|(page, _, frontier)| Reply { record: page.get(key).unwrap_or(&nothing), frontier })
             .collect();
         fill(&replies, self.past_ms).record
     }
 
-    /// Returns at most `keys_max` keys with their records, and the key after which the next page starts.
-    pub(super) fn finish(mut self, keys_max: usize) -> (BTreeMap<Bytes, Record>, Option<Bytes>) {
-        let mut keys: BTreeSet<&Bytes> = self.pages.iter().flat_map(|(page, _)| page.keys()).collect();
+    /// Returns at most `keys_max` keys with their records, and the key after which the next page starts. Fetches the elements of
+    /// large collections, however long that takes: each home has put little more than one into its page.
+    pub(super) async fn finish(
+        mut self,
+        node: &Node,
+        partition: PartitionId,
+        keys_max: usize,
+        key_of: impl Fn(&Bytes) -> Result<Key, BadKey>,
+    ) -> Result<(BTreeMap<Bytes, Record>, Option<Bytes>), Failure> {
+        let mut keys: BTreeSet<&Bytes> = self.pages.iter().flat_map(|(page, ..)| page.keys()).collect();
         // Pages with different keys may together have more than `keys_max` keys. Then the joined page ends earlier.
         if keys.len() > keys_max
             && let Some(last) = keys.iter().nth(keys_max - 1).map(|&key| key.clone())
@@ -199,7 +208,24 @@ impl Joined {
         if let Some(horizon) = &self.horizon {
             keys.retain(|key| *key <= horizon);
         }
-        let records = keys.into_iter().map(|key| (key.clone(), self.of(key))).collect();
-        (records, self.horizon)
+        let mut records = BTreeMap::new();
+        for name in keys {
+            let mut record = self.of(name);
+            for (page, home, _) in &self.pages {
+                if let Some(told) = page.get(name).filter(|_| record.summaries().next().is_some()) {
+                    let key = key_of(name).map_err(Failure::invalid)?;
+                    // Another home may have the same elements.
+                    _ = fetch::complete(node, *home, partition, &key, &mut record, &[], |dot| {
+                        told.sibling(dot).is_some()
+                    })
+                    .await;
+                }
+            }
+            if record.summaries().next().is_some() {
+                return Err(Failure::not_applied(Reason::Unavailable));
+            }
+            records.insert(name.clone(), record);
+        }
+        Ok((records, self.horizon))
     }
 }

@@ -11,7 +11,9 @@ use crate::env::Mono;
 use crate::replica::Sent;
 use crate::request::Restore;
 use crate::shard::{Node, local};
-use gramme_core::codec::decode_record;
+use crate::store::StoredRecord;
+use crate::store::rows::{self, KIND_DATA};
+use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Outcome, Verdict};
 use gramme_wire::{Acks, Failure, Reason};
 
@@ -21,18 +23,14 @@ pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Re
     let settings = node.settings(restore.key.bucket());
     let live = node.live();
     let need = settings.w.resolve(live.reads().n()).map_err(Failure::invalid)?;
-    let record =
-        decode_record(&restore.record).map_err(|bad| Failure::invalid(format!("the record: {bad}")))?;
-    if let Some(broken) = record.siblings().iter().find(|sibling| !sibling.verifies()) {
-        return Err(Failure::invalid(format!("the value of {} fails its checksum", broken.dot)));
-    }
-    if record.summaries().next().is_some() {
-        return Err(Failure::invalid("the record lacks the elements of its collection"));
-    }
     let partition = node.partition_of(&restore.key);
     let gather = node.0.routes.open(partition, deadline);
     let quorum = Quorums::new(&live, partition, Need { nodes: need, homes: 0 });
-    let parts = (partition, restore.key, Sent::as_it_is(restore.record));
+    for elements in restore.record.large_collections() {
+        node.0.store.borrow(&rows::key_row(partition, KIND_DATA, &restore.key), elements);
+    }
+    let record = StoredRecord::new(&restore.record).whole_up_to(FETCH_PAGE_BYTES_MAX);
+    let parts = (partition, restore.key, Sent::as_it_is(record));
     let is_home = live.is_home(partition, node.id());
     let counted = (live, quorum);
     let mut spread = Spread::new(node, parts, gather, counted, false, Explain::new(node, false));

@@ -12,7 +12,8 @@ use gramme_core::codec::{Mark, Writer, mark_of};
 use gramme_core::collection::{self, Changes, Edit, Elements, To, Unchanged, elements_of};
 use gramme_core::counter::{self, Change};
 use gramme_core::limits::{
-    COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
+    COLLECTION_BYTES_MAX, COLLECTION_SENT_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX,
+    SIBLINGS_SOFT_MAX,
 };
 use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
@@ -51,13 +52,15 @@ impl Sent {
         let olds: Vec<&Arc<Elements>> = before.large_collections().collect();
         for new in stored.large_collections().filter(|new| !olds.contains(new)) {
             let nearest = match olds[..] {
-                [] => return Sent { after, ..Sent::as_it_is(stored.whole()) },
+                [] => return Sent { after, ..Sent::as_it_is(stored.whole_up_to(COLLECTION_SENT_BYTES_MAX)) },
                 [one] => Some(one),
                 _ => olds.iter().copied().min_by_key(|old| new.differences(old).count()),
             };
             nearest.into_iter().for_each(|old| Changes::write(&mut changes, old, new, usize::MAX));
         }
-        Sent { record: stored.encoded.clone(), after, changes: changes.into_bytes() }
+        let changes =
+            if changes.len() > COLLECTION_SENT_BYTES_MAX { Bytes::new() } else { changes.into_bytes() };
+        Sent { record: stored.encoded.clone(), after, changes }
     }
 
     /// Sends a record, whatever the other homes hold.
@@ -339,11 +342,9 @@ fn check_size(put: &Put, sibling: &Sibling, settings: &BucketSettings) -> Result
         return Err(Reason::ValueTooLarge { bytes, max: settings.value_bytes_max });
     }
     match &sibling.content {
-        Content::Elements(elements) if !only_removes && elements.bytes() > COLLECTION_BYTES_MAX => {
-            Err(Reason::Invalid(format!(
-                "a collection may have {COLLECTION_BYTES_MAX} bytes, names and values together: remove some elements"
-            )))
-        }
+        Content::Elements(elements) if !only_removes => elements
+            .check_size()
+            .map_err(|too_large| Reason::Invalid(format!("{too_large}: remove some elements"))),
         _ => Ok(()),
     }
 }

@@ -4,12 +4,15 @@ use crate::peers::{merge_reply, refused};
 use crate::probe::Probe;
 use crate::replica::{Merged, Replica};
 use crate::shard::{Node, fetch, now_or_later};
+use crate::store::large::has_summary;
 use crate::store::rows::{self, KIND_DATA, KIND_HINT};
 use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::codec::{Mark, Writer, decode_record, encode_record, mark_of};
-use gramme_core::collection::Changes;
-use gramme_core::limits::{LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, LOOKS_MAX, READ_CHANGES_MAX};
+use gramme_core::collection::{self, Changes};
+use gramme_core::limits::{
+    FETCH_PAGE_BYTES_MAX, LIST_PAGE_BYTES_MAX, LIST_PAGE_KEYS_MAX, LOOKS_MAX, READ_CHANGES_MAX,
+};
 use gramme_core::{Frontier, Key, NodeId, PartitionId};
 use gramme_storage::Scan;
 use gramme_wire::{Entry, PeerReply, PeerRequest, Reason};
@@ -261,16 +264,21 @@ pub(crate) async fn rows_here(
     if !found.whole && replica.alone.get() {
         return Err(Reason::Damaged);
     }
-    let (complete, more) = (found.whole && node.is_complete(&replica), found.more);
-    let mut entries = Vec::with_capacity(found.rows.len());
+    let (complete, mut more) = (found.whole && node.is_complete(&replica), found.more);
+    let (mut entries, mut element_bytes) = (Vec::with_capacity(found.rows.len()), 0);
     for (key, record) in found.rows {
-        let bare = (!values).then(|| decode_record(&record).ok()).flatten();
-        let record = match bare {
-            Some(whole) => encode_record(&whole.without_values()),
-            None => {
-                let whole = node.0.store.whole(&replica.row(&key), record).await;
-                whole.map_err(|cause| replica.refusal(cause))?
+        if element_bytes >= LIST_PAGE_BYTES_MAX {
+            more = true;
+            break;
+        }
+        let record = match values {
+            false => without_values(node, record),
+            true if has_summary(&record) => {
+                let stored = replica.read(&key).await.map_err(|cause| replica.refusal(cause))?;
+                element_bytes += stored.element_bytes();
+                stored.whole_up_to(FETCH_PAGE_BYTES_MAX)
             }
+            true => record,
         };
         if !record.is_empty() {
             let key = if seen.is_some() { key.joined().clone() } else { Bytes::copy_from_slice(key.key()) };
@@ -281,6 +289,16 @@ pub(crate) async fn rows_here(
         Some(seen) => PeerReply::Copy { complete, entries, more, frontier, seen },
         None => PeerReply::List { complete, entries, more, frontier },
     })
+}
+
+/// Returns an encoded record with no more than a list of keys needs.
+fn without_values(node: &Node, encoded: Bytes) -> Bytes {
+    let Ok(mut record) = decode_record(&encoded) else { return encoded };
+    // Only their elements show whether the siblings of a collection leave any. A home soon unites those of a large one.
+    if record.siblings().len() > 1 && record.summaries().next().is_none() {
+        collection::show(&mut record, node.reading_ms());
+    }
+    encode_record(&record.without_values())
 }
 
 /// Reads a page from this node's own disk for its own coordinator.

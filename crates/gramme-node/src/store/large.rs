@@ -21,7 +21,6 @@ use gramme_core::Record;
 use gramme_core::codec::{Glance, decode_record};
 use gramme_core::collection::{Changes, Elements};
 use gramme_core::limits::REQUEST_MS;
-use gramme_storage::EngineError;
 use latest::Latest;
 use passing::Passing;
 use std::cell::Cell;
@@ -180,12 +179,6 @@ impl Store {
         let large = &mut self.state.borrow_mut().large;
         large.own.age();
         large.borrowed.age();
-    }
-
-    /// Returns a record's bytes with all elements of its collections. `encoded` is what its row has. If that has summaries, returns
-    /// the row's present state; empty if it is gone.
-    pub(crate) async fn whole(&self, row: &Bytes, encoded: Bytes) -> Result<Bytes, EngineError> {
-        Ok(if has_summary(&encoded) { self.durable(row).await?.whole() } else { encoded })
     }
 }
 

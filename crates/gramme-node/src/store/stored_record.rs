@@ -63,9 +63,11 @@ impl StoredRecord {
         if self.is_large { element_bytes(self.record()) } else { 0 }
     }
 
-    /// Returns the record's bytes with all elements of its collections.
-    pub(crate) fn whole(&self) -> Bytes {
-        if self.is_large { encode_record(self.record()) } else { self.encoded.clone() }
+    /// Returns the record's bytes for a node that may have nothing of the key: with all elements, unless they have more than so many
+    /// bytes. Then the node fetches them.
+    pub(crate) fn whole_up_to(&self, bytes_max: usize) -> Bytes {
+        let is_whole = self.is_large && self.element_bytes() <= bytes_max;
+        if is_whole { encode_record(self.record()) } else { self.encoded.clone() }
     }
 
     /// Returns the size of the rows that store this record: their keys and values.

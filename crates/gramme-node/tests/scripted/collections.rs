@@ -105,7 +105,7 @@ fn bytes_of(body: &Body) -> usize {
         | Body::Reply(PeerReply::Changed { record, changes, .. }) => record.len() + changes.len(),
         Body::Reply(PeerReply::Read { record, .. }) => record.as_ref().map_or(0, Bytes::len),
         Body::Reply(PeerReply::Fetch { page }) => page.len(),
-        Body::Reply(PeerReply::Pull(page)) => page.pulled.iter().map(|one| one.record.len()).sum(),
+        Body::Reply(PeerReply::Copy { entries, .. }) => entries.iter().map(|one| one.record.len()).sum(),
         _ => 0,
     }
 }
@@ -302,15 +302,16 @@ fn a_write_of_very_many_elements_gets_no_second_coordinator_while_the_first_work
 fn elements_can_be_removed_from_a_collection_that_two_sides_have_made_too_large() {
     let (first, second) = (Story::at_home(), Story::at_second_home());
     let text = "x".repeat(1_000_000);
-    let told = written(&first, &[], edit(0..14, Some(&text), 1));
+    first.asks(edit(0..34, Some(&text), 1));
     let is_taken = |correlation, request| {
         let Request::Put(put) = request else { panic!("a put") };
         second.peer_says(second.list[2], correlation, 900_000, PeerRequest::Forward { put });
         second.heard().iter().any(|said| matches!(said.body, Body::Request(PeerRequest::Merge { .. })))
     };
-    assert!(is_taken(2, edit(14..28, Some(&text), 2)));
-    assert_eq!(bring(&told[0], &first, &second), PeerReply::Merge);
-    assert!(!is_taken(3, edit(28..29, Some("more"), 3)));
+    assert!(is_taken(2, edit(34..68, Some(&text), 2)));
+    talk(&[&first, &second]);
+    assert_eq!(held(&second).siblings().len(), 2);
+    assert!(!is_taken(3, edit(68..69, Some("more"), 3)));
     assert!(is_taken(4, edit(0..1, None, 4)));
 }
 

@@ -1,12 +1,11 @@
 //! A record of a backup on its way to its homes, and to those who take a silent home's place.
 
 use crate::world::*;
-use gramme_core::codec::encode_record;
 use gramme_node::request::{Request, Response, Restore};
 use gramme_wire::{Acks, PeerReply};
 
 fn restore() -> Request {
-    let record = encode_record(&foreign(77, 1, "old"));
+    let record = foreign(77, 1, "old");
     Request::Restore(Box::new(Restore { key: key("k"), record }))
 }
 

@@ -35,7 +35,7 @@ struct Share {
 
 impl Share {
     fn new() -> Share {
-        Share { free: Arc::new(Semaphore::new(ARRIVING_BYTES_MAX / 2)), waiting: AtomicUsize::new(0) }
+        Share { free: Arc::new(Semaphore::new(SHARE_BYTES)), waiting: AtomicUsize::new(0) }
     }
 
     async fn take(&self, of: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit> {
@@ -112,7 +112,7 @@ impl MemoryPermit {
         if !self.is_taken() {
             self.is_large = bytes > VALUE_BYTES_DEFAULT_MAX + ARRIVING_SMALL_BYTES;
             let share = self.share();
-            let taken = share.take(&share.free, more).await;
+            let taken = share.take(&share.free, more.min(SHARE_BYTES)).await;
             self.taken.extend(taken);
             self.bytes = more;
             return;
@@ -166,6 +166,7 @@ impl MemoryPermit {
 /// How long a client may be silent in the middle of a request.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(SILENT_MS);
 const PATIENCE_WANTED: Duration = Duration::from_millis(SILENT_WANTED_MS);
+const SHARE_BYTES: usize = ARRIVING_BYTES_MAX / 2;
 const GROWTH_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
@@ -183,6 +184,14 @@ mod tests {
             room.grow(LARGE).now_or_never().map(|()| room)
         };
         std::iter::from_fn(take).collect()
+    }
+
+    #[test]
+    fn the_largest_record_of_a_backup_takes_all_room_for_large_requests() {
+        let rooms = MemoryLimit::new();
+        let mut room = rooms.room();
+        assert!(room.grow(gramme_core::limits::RESTORE_BYTES_MAX).now_or_never().is_some());
+        assert!(fill(&rooms).is_empty());
     }
 
     #[test]

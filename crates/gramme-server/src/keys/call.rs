@@ -4,7 +4,6 @@ use crate::metrics::ShardMetrics;
 use crate::peers::Relay;
 use crate::random::Random;
 use crate::service::{Service, failure_of};
-use gramme_core::{collection, counter};
 use gramme_node::Node;
 use gramme_node::request::{Call, Get, Got, Request, Response};
 use gramme_wire::{Done, Failure, Put};
@@ -51,8 +50,7 @@ impl Route for ShardHandle {
 pub(crate) async fn get(route: &impl Route, timeout_ms: u64, get: Get) -> Result<Got, Box<Failure>> {
     match route.send(Call::new(timeout_ms, Request::Get(get))).await {
         Response::Got(mut got) => {
-            counter::show(&mut got.record, got.now_ms);
-            collection::show(&mut got.record, got.now_ms);
+            got.record.show(got.now_ms);
             Ok(*got)
         }
         other => Err(failure_of(other)),

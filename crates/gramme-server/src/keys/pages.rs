@@ -5,7 +5,7 @@ use crate::service::{Service, failure_of};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS};
-use gramme_core::{PartitionId, Record, collection, counter};
+use gramme_core::{PartitionId, Record};
 use gramme_node::request::{ListPage, Listed, Request, Response};
 use gramme_wire::Failure;
 
@@ -47,12 +47,7 @@ impl<'b> Listing<'b> {
         };
         match service.ask(self.timeout_ms, Request::List(page)).await {
             Response::Listed(mut listed) => {
-                for (_, record) in &mut listed.entries {
-                    counter::show(record, listed.now_ms);
-                    if self.values {
-                        collection::show(record, listed.now_ms);
-                    }
-                }
+                listed.entries.iter_mut().for_each(|(_, record)| record.show(listed.now_ms));
                 Ok(listed)
             }
             other => Err(failure_of(other)),

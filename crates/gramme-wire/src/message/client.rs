@@ -7,7 +7,6 @@ use gramme_core::hlc::Stamp;
 use gramme_core::limits::SIBLING_BYTES_VALUES_MAX;
 use gramme_core::record::{Content, Spent, checksum};
 use gramme_core::{Context, Dot, Key, NodeId, Outcome, Record, RequestId};
-use gramme_core::{View, counter};
 use std::fmt;
 
 /// A client's write. The node that receives it from the client builds this value, and may forward it to a coordinator.
@@ -95,16 +94,9 @@ impl Put {
     /// Whether a record is as this write expects it, if it expects anything.
     pub fn finds_as_expected(&self, record: &Record, mode: Mode, now_ms: u64) -> bool {
         let tagged = |tag| !record.siblings().is_empty() && record.tag() == tag;
-        // Siblings may have values and yet show none together, or the other way round.
-        let has_value = || {
-            let mut shown = record.clone();
-            counter::show(&mut shown, now_ms);
-            collection::show(&mut shown, now_ms);
-            !matches!(shown.view(mode, now_ms), View::Missing | View::Deleted)
-        };
         self.expect.is_none_or(|expect| match expect {
-            Expect::Absent => !has_value(),
-            Expect::Present => has_value(),
+            Expect::Absent => !record.shows_a_value(mode, now_ms),
+            Expect::Present => record.shows_a_value(mode, now_ms),
             Expect::Tag(tag) => tagged(tag),
             Expect::NotTag(tag) => !tagged(tag),
             Expect::Elements(expected) => {

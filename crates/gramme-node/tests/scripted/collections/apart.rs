@@ -3,7 +3,9 @@
 
 use super::*;
 use gramme_core::Outcome;
+use gramme_core::bucket::Level;
 use gramme_node::Probe;
+use gramme_node::request::{CopyPage, ListPage, Restore};
 use gramme_wire::Reason;
 
 /// Two homes with the same 900 fields, which take some 20,000 bytes in a message.
@@ -207,4 +209,39 @@ fn a_slow_read_from_the_disk_does_not_undo_a_write_that_overtakes_it() {
     written(&first, &[], edit(1..2, Some("new"), 3));
     let all = read(&first.with_a_cold_cache(), &second);
     assert_eq!((&*all["field 0000"], &*all["field 0001"]), ("new 0", "new 1"));
+}
+
+/// Lists went by the sibling that was written last. So SCAN and exports left out a key that GET showed.
+#[test]
+fn a_list_has_a_collection_if_a_read_finds_elements_in_it() {
+    for (size, values) in [(4, false), (4, true), (900, false), (900, true)] {
+        let (first, second) = (Story::at_home(), Story::at_second_home());
+        written(&first, &[&second], edit(0..size, Some("old"), 1));
+        let added = coordinated(&second, &first, edit(999..1000, Some("new"), 2));
+        first.pass_ms(10);
+        coordinated(&first, &second, edit(0..size, None, 3));
+        bring(&added, &second, &first);
+        let page = ListPage { bucket: "default".to_string(), values, r: Some(Level::One), ..page() };
+        assert_eq!(first.asks(Request::List(page)).listed().entries.len(), 1, "{size} {values}");
+    }
+}
+
+#[test]
+fn a_backup_and_a_restore_of_a_very_large_collection_send_it_in_pages() {
+    let (first, second, other) = (Story::at_home(), Story::at_second_home(), Story::at_fallback());
+    let text = "x".repeat(10_000);
+    written(&first, &[&second], edit(0..100, Some(&text), 1));
+    other.lose(&other.list[2..3]);
+    let page = CopyPage { partition: PARTITION, after: None, keys_max: 10 };
+    let copy = other.asks(Request::Copy(page));
+    let mut said = talk(&[&first, &second, &other]);
+    let Response::Copied(mut copied) = copy.response() else { panic!("it can be read") };
+    let (key, record) = copied.entries.remove(0);
+    assert!(fields_of(&record).len() == 100 && bytes_in(&said) < 1_100_000, "one home sends the elements");
+
+    let (emptied, other) = (Story::at_home(), Story::at_fallback());
+    other.asks(Request::Restore(Box::new(Restore { key, record })));
+    said.extend(talk(&[&emptied, &other]));
+    assert_eq!(rows(&emptied, KIND_ELEMENT), rows(&first, KIND_ELEMENT));
+    assert!(said.iter().all(|body| bytes_of(body) < 300_000));
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use gramme_core::PartitionId;
 use gramme_core::backup::write_row;
 use gramme_core::codec::{Writer, encode_record};
-use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS};
+use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS, VALUE_BYTES_DEFAULT_MAX};
 use gramme_node::request::{self, Call, CopyPage};
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -28,11 +28,19 @@ pub(super) async fn get(
         request::Response::Copied(copied) => copied,
         other => return Err(failed(other)),
     };
-    let mut rows = Writer::new();
-    for (key, record) in &copied.entries {
-        write_row(&mut rows, key, &encode_record(record));
-    }
-    let mut response = Response::new(Body::from(rows.into_bytes()));
+    let mut entries = copied.entries;
+    let is_large = entries.iter().any(|(_, record)| record.content_bytes() > VALUE_BYTES_DEFAULT_MAX);
+    let mut encode = move || {
+        let mut rows = Writer::new();
+        entries.drain(..).for_each(|(key, record)| write_row(&mut rows, &key, &encode_record(&record)));
+        rows.into_bytes()
+    };
+    // The clients of this shard would wait for a large collection.
+    let rows = match is_large {
+        true => tokio::task::spawn_blocking(encode).await.map_err(|_| Problem::overloaded())?,
+        false => encode(),
+    };
+    let mut response = Response::new(Body::from(rows));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     if let Some(next) = &copied.next_after {

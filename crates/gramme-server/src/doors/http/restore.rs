@@ -26,12 +26,19 @@ use gramme_core::bucket::{Level, Mode};
 use gramme_core::codec::decode_record;
 use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms};
 use gramme_core::record::Content;
-use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, counter, ring};
+use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, ring};
 use gramme_node::request::{self, Call, Get, Listed, Restore};
 use gramme_wire::Reason;
 use gramme_wire::{Expect, Put};
 use serde_json::{Value, json};
 use std::sync::Arc;
+
+/// A key of a backup, with its encoded record.
+#[derive(Clone)]
+struct Row {
+    key: Key,
+    record: Bytes,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
@@ -63,12 +70,12 @@ pub(super) async fn post(
     let way = way_of(&input::query(&parts.uri, &["anew", "overwrite"])?)?;
     let run = input::request_id(&parts.headers)?;
     let (body, _room) = input::body_up_to(RESTORE_BYTES_MAX, &service, &parts.headers, body).await?;
-    let rows: Vec<Restore> = Rows::new(body)
-        .map(|row| row.map(|(key, record)| Restore { key, record }))
+    let rows: Vec<Row> = Rows::new(body)
+        .map(|row| row.map(|(key, record)| Row { key, record }))
         .collect::<Result<_, _>>()
         .map_err(|bad| Problem::bad_request(format!("the row at byte {}: {}", bad.at, bad.why)))?;
     let service = &service;
-    let give = |row: Restore| async move {
+    let give = |row: Row| async move {
         let key = row.key.clone();
         let given = match way {
             Way::Join => join(service, row).await,
@@ -79,7 +86,7 @@ pub(super) async fn post(
         (key, given)
     };
     // A large record keeps nodes busy for so long that the rows beside it would fail, and again in each attempt.
-    let (large, small): (Vec<Restore>, Vec<Restore>) = rows.into_iter().partition(is_large);
+    let (large, small): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(is_large);
     let small = stream::iter(small).map(give).buffer_unordered(AT_ONCE);
     let all: Vec<(Key, Result<Given, Problem>)> = small.chain(stream::iter(large).then(give)).collect().await;
     let count = |wanted| all.iter().filter(|(_, given)| given.as_ref().ok() == Some(&wanted)).count();
@@ -125,10 +132,13 @@ fn way_of(query: &[(String, Vec<u8>)]) -> Result<Way, Problem> {
 }
 
 /// Joins a row as it is. If the key cannot be read before or after the join, it counts as changed.
-async fn join(service: &Service, row: Restore) -> Result<Given, Problem> {
+async fn join(service: &Service, row: Row) -> Result<Given, Problem> {
     let (key, record, timeout_ms) = (row.key.clone(), decoded(&row).await?, time_for(&row));
     let before = glance(service, &key, timeout_ms).await.ok();
-    let call = Call::new(timeout_ms, request::Request::Restore(Box::new(row)));
+    let call = Call::new(
+        timeout_ms,
+        request::Request::Restore(Box::new(Restore { key: key.clone(), record: record.clone() })),
+    );
     match service.shards.call(call).await {
         request::Response::Restored(_) => {}
         other => return Err(failed(other)),
@@ -146,11 +156,10 @@ async fn join(service: &Service, row: Restore) -> Result<Given, Problem> {
 }
 
 /// Writes the values that a row shows as new ones, if the key has none. Tombstones and expired values are not written.
-async fn write_anew(service: &Service, row: &Restore, run: RequestId) -> Result<Given, Problem> {
+async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<Given, Problem> {
     let mut record = decoded(row).await?;
     let now_ms = service.cluster.time_ms();
-    counter::show(&mut record, now_ms);
-    collection::show(&mut record, now_ms);
+    record.show(now_ms);
     let values = shown(&record, service.settings_of(row.key.bucket()).await?.mode, now_ms);
     for (number, sibling) in values.iter().enumerate() {
         let mut put = put_of(&row.key, sibling, now_ms, run);
@@ -170,16 +179,10 @@ async fn write_anew(service: &Service, row: &Restore, run: RequestId) -> Result<
 
 /// Replaces the values of a key by those that a row shows, if they differ. If the row shows no value, the key stays as
 /// it is.
-async fn write_over(
-    service: &Service,
-    row: &Restore,
-    run: RequestId,
-    writes: bool,
-) -> Result<Given, Problem> {
+async fn write_over(service: &Service, row: &Row, run: RequestId, writes: bool) -> Result<Given, Problem> {
     let mut record = decoded(row).await?;
     let Seen { record: found, mode, now_ms } = glance(service, &row.key, time_for(row)).await?;
-    counter::show(&mut record, now_ms);
-    collection::show(&mut record, now_ms);
+    record.show(now_ms);
     let (then, now) = (shown(&record, mode, now_ms), shown(&found, mode, now_ms));
     if then.is_empty() {
         return Ok(if now.is_empty() { Given::Same } else { Given::Kept });
@@ -207,7 +210,7 @@ async fn write_over(
 }
 
 /// Makes a key what a row shows, and deletes it if the row shows nothing. A key that somebody else has written stays as it is.
-async fn follow(service: &Service, row: &Restore, run: RequestId) -> Result<Given, Problem> {
+async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<Given, Problem> {
     let (record, key) = (decoded(row).await?, &row.key);
     let mode = service.settings_of(key.bucket()).await?.mode;
     let get = Get { r: Some(Level::Quorum), ..Get::new(key.clone()) };
@@ -294,16 +297,16 @@ async fn glance(service: &Service, key: &Key, timeout_ms: u64) -> Result<Seen, P
     Ok(Seen { record: own.map(|(_, record)| record).unwrap_or_default(), mode, now_ms })
 }
 
-fn time_for(row: &Restore) -> u64 {
+fn time_for(row: &Row) -> u64 {
     restore_ms(row.record.len())
 }
 
-fn is_large(row: &Restore) -> bool {
+fn is_large(row: &Row) -> bool {
     row.record.len() > VALUE_BYTES_DEFAULT_MAX
 }
 
 /// Decodes a large record on another thread. If the shard stood still for it, it would refuse the write that follows.
-async fn decoded(row: &Restore) -> Result<Record, Problem> {
+async fn decoded(row: &Row) -> Result<Record, Problem> {
     if !is_large(row) {
         return checked(row);
     }
@@ -311,9 +314,12 @@ async fn decoded(row: &Restore) -> Result<Record, Problem> {
     tokio::task::spawn_blocking(move || checked(&row)).await.map_err(|_| Problem::overloaded())?
 }
 
-fn checked(row: &Restore) -> Result<Record, Problem> {
+fn checked(row: &Row) -> Result<Record, Problem> {
     let bad = |why: String| Problem::bad_request(format!("the record of {:?}: {why}", row.key));
     let record = decode_record(&row.record).map_err(|why| bad(why.to_string()))?;
+    if record.summaries().next().is_some() {
+        return Err(bad("the elements of its collection are missing".to_string()));
+    }
     match record.siblings().iter().find(|sibling| !sibling.verifies()) {
         Some(broken) => Err(bad(format!("the value of {} fails its checksum", broken.dot))),
         None => Ok(record),

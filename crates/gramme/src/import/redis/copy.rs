@@ -5,7 +5,7 @@ use bytes::Bytes;
 use gramme_core::backup::write_row;
 use gramme_core::codec::{Writer, encode_record};
 use gramme_core::collection::{Edit, Elements, Kind, To, entries, items};
-use gramme_core::limits::{COLLECTION_BYTES_MAX, VALUE_BYTES_MAX};
+use gramme_core::limits::VALUE_BYTES_MAX;
 use gramme_core::record::{Content, Sibling, checksum};
 use gramme_core::{Clock, Dot, Incarnation, Key, NodeId, Record, RequestId, Stamp};
 use std::sync::Arc;
@@ -53,12 +53,7 @@ pub(super) fn content(kind: &[u8], answer: Answer) -> Result<Option<Content>, St
         let edit = Edit { name, to: To::Value(value) };
         elements.edit(&edit, Dot::default(), Stamp::default(), None).map_err(|_| changed())?;
     }
-    if elements.bytes() > COLLECTION_BYTES_MAX {
-        return Err(format!(
-            "it has {} bytes, and a collection may have {COLLECTION_BYTES_MAX}",
-            elements.bytes()
-        ));
-    }
+    elements.check_size()?;
     Ok((!elements.is_empty()).then(|| Content::Elements(Arc::new(elements))))
 }
 
