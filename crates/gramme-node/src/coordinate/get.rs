@@ -425,7 +425,7 @@ impl Reading {
     }
 
     /// Sends the merged record to every home whose answer had less.
-    fn repair(mut self) {
+    fn repair(self) {
         if self.merged.is_empty() {
             return;
         }
@@ -433,8 +433,11 @@ impl Reading {
             self.node.0.env.probe(Probe::Conflict);
         }
         let stale = self.stale_homes();
-        if !stale.is_empty() && self.may_repair() {
-            repair(&self.node, self.partition, &self.get.key, &self.merged, stale);
+        // While a large collection changes, the latest change is still on its way to the homes that are behind.
+        let is_passing = || self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
+        if !stale.is_empty() && !is_passing() {
+            let answers = self.answered.into_iter().map(|held| (held.node, held.record)).collect();
+            repair(&self.node, self.partition, &self.get.key, self.merged, answers, stale);
         }
     }
 

@@ -211,18 +211,11 @@ impl Joined {
         let mut records = BTreeMap::new();
         for name in keys {
             let mut record = self.of(name);
-            for (page, home, _) in &self.pages {
-                if let Some(told) = page.get(name).filter(|_| record.summaries().next().is_some()) {
-                    let key = key_of(name).map_err(Failure::invalid)?;
-                    // Another home may have the same elements.
-                    _ = fetch::complete(node, *home, partition, &key, &mut record, &[], |dot| {
-                        told.sibling(dot).is_some()
-                    })
-                    .await;
-                }
-            }
             if record.summaries().next().is_some() {
-                return Err(Failure::not_applied(Reason::Unavailable));
+                let key = key_of(name).map_err(Failure::invalid)?;
+                let answers = self.pages.iter().filter_map(|(page, home, _)| Some((*home, page.get(name)?)));
+                let completed = fetch::complete_joined(node, partition, &key, &mut record, answers).await;
+                completed.map_err(Failure::not_applied)?;
             }
             records.insert(name.clone(), record);
         }

@@ -6,33 +6,57 @@
 
 use crate::peers::Step;
 use crate::probe::Probe;
-use crate::shard::{Node, local};
+use crate::shard::{Node, fetch, local};
 use crate::store::StoredRecord;
+use crate::store::rows::{self, KIND_DATA};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};
 use gramme_wire::PeerRequest;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Sends `merged` to the homes in `stale`, unless the key is being repaired already. Each home gets the record with the
 /// frontier from its own answer, so that it does not drop the record as late. That is safe, since the read has left out
-/// every value that an answering home has reclaimed.
+/// every value that an answering home has reclaimed. If the read has ended without the elements of a large collection, the repair
+/// fetches them first from the nodes whose `answers` had them.
 pub(crate) fn repair(
     node: &Node,
     partition: PartitionId,
     key: &Key,
-    merged: &Record,
+    mut merged: Record,
+    answers: Vec<(NodeId, Rc<Record>)>,
     stale: Vec<(NodeId, Frontier)>,
 ) {
     let bytes = (merged.content_bytes() + RECORD_BYTES) * stale.len();
     if !node.0.repairs.borrow_mut().begin(key, bytes) {
         return node.0.env.probe(Probe::RepairSpared);
     }
+    let key = key.detached();
+    node.spawn("read repair", async move |node| {
+        let answers = answers.iter().map(|(from, record)| (*from, &**record));
+        // If a repair does not arrive, the next read that finds the home stale sends it again.
+        if fetch::complete_joined(&node, partition, &key, &mut merged, answers).await.is_ok() {
+            send(&node, partition, &key, &merged, stale).await;
+        }
+        node.0.repairs.borrow_mut().end(&key, bytes);
+    });
+}
+
+async fn send(
+    node: &Node,
+    partition: PartitionId,
+    key: &Key,
+    merged: &Record,
+    stale: Vec<(NodeId, Frontier)>,
+) {
+    for elements in merged.large_collections() {
+        node.0.store.keep_state(&rows::key_row(partition, KIND_DATA, key), elements);
+    }
     let record = StoredRecord::new(merged).encoded;
     let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
     let mut gather = node.0.routes.open(partition, deadline);
     for (home, stamp) in stale {
-        let (key, record) = (key.detached(), record.clone());
-        let body = PeerRequest::merge(key, record, None, stamp);
+        let body = PeerRequest::merge(key.clone(), record.clone(), None, stamp);
         node.0.env.probe(Probe::ReadRepair);
         if home == node.id() {
             local::merge_here(node, home, partition, body, gather.ask_here(home));
@@ -40,12 +64,7 @@ pub(crate) fn repair(
             gather.ask(home, body);
         }
     }
-    let key = key.detached();
-    node.spawn("read repair", async move |node| {
-        // If a repair does not arrive, the next read that finds the home stale sends it again.
-        while let Step::Answer(..) = gather.next(deadline).await {}
-        node.0.repairs.borrow_mut().end(&key, bytes);
-    });
+    while let Step::Answer(..) = gather.next(deadline).await {}
 }
 
 /// About what a record takes beside its contents.

@@ -83,6 +83,21 @@ pub(crate) async fn complete(
     Ok(())
 }
 
+/// Replaces all summaries in the join of some answers. Asks the nodes that have sent them, one after the other.
+pub(crate) async fn complete_joined<'a>(
+    node: &Node,
+    partition: PartitionId,
+    key: &Key,
+    joined: &mut Record,
+    answers: impl Iterator<Item = (NodeId, &'a Record)>,
+) -> Result<(), Reason> {
+    for (from, answer) in answers {
+        // If this fails, another node may have the same elements.
+        _ = complete(node, from, partition, key, joined, &[], |dot| answer.sibling(dot).is_some()).await;
+    }
+    if joined.summaries().next().is_none() { Ok(()) } else { Err(Reason::Unavailable) }
+}
+
 async fn fetch(
     node: &Node,
     from: NodeId,

@@ -58,17 +58,4 @@ impl Reading {
             }
         }
     }
-
-    /// Whether a repair is of use, and this node can give the elements to a home that asks for them.
-    pub(super) fn may_repair(&mut self) -> bool {
-        // While a large collection changes, the latest change is still on its way to the homes that are behind.
-        let is_passing = self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
-        if is_passing || self.lacking().is_some() {
-            return false;
-        }
-        self.merged
-            .large_collections()
-            .for_each(|elements| self.node.0.store.keep_state(&self.row, elements));
-        true
-    }
 }
