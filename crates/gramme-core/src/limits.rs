@@ -19,6 +19,10 @@ pub const COLLECTION_ELEMENTS_MAX: usize = 1 << 20;
 pub const COLLECTION_SENT_BYTES_MAX: usize = 4 << 20;
 /// Bytes of a collection that homes keep in one row. In a larger one each element has a row, so that a change writes little.
 pub const COLLECTION_ROW_BYTES_MAX: u64 = 8 << 10;
+/// Returns how many milliseconds a slow cluster may take to store or remove so many elements of a collection, with so many bytes.
+pub fn elements_ms(count: usize, bytes: u64) -> u64 {
+    (count as u64 * 30 + bytes / 16) / 1000
+}
 /// Bytes of an element's name that stand in the key of its row. A longer name stands in the row's value.
 pub const ELEMENT_ROW_NAME_BYTES_MAX: usize = 512;
 /// How long a node keeps a state of a large collection that was replaced, or that another node has asked for, in milliseconds. Nodes

@@ -87,6 +87,7 @@ impl Fetch {
     ) -> Result<(), BadBytes> {
         let Open { wanted: Wanted { mut first, count: all, .. }, mut low, high: last } = open;
         let (end, mut next) = (first + all, Some(read_part(r)?));
+        let has_none = self.between(&low, last.as_ref()).is_empty();
         while let Some((name, part)) = next {
             let count = match part {
                 Part::Element(_) => 1,
@@ -96,7 +97,7 @@ impl Fetch {
             };
             next = if first + count < end { Some(read_part(r)?) } else { None };
             let high = next.as_ref().map(|(name, _)| name).or(last.as_ref()).cloned();
-            let own = self.between(&low, high.as_ref());
+            let own = if has_none { 0..0 } else { self.between(&low, high.as_ref()) };
             match part {
                 Part::Element(versions) => self.leave_only(own, &name, versions),
                 Part::Range { checksum, .. } if checksum == self.elements.checksum_at(&own) => {}

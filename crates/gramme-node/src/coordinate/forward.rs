@@ -18,7 +18,7 @@ use crate::probe::Probe;
 use crate::request::Health;
 use crate::shard::Node;
 use crate::store::disk;
-use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
+use gramme_core::limits::{FALLBACK_AFTER_MS_MAX, REQUEST_MS};
 use gramme_core::{NodeId, Outcome, PartitionId};
 use gramme_wire::{Done, Failure, PeerReply, PeerRequest, Put, Reason};
 use std::time::Duration;
@@ -78,9 +78,9 @@ pub(crate) async fn put_somewhere(
         // The last candidate may take until the deadline.
         let is_last = asked + 1 == ATTEMPTS_MAX || !put.is_repeatable();
         let now = node.0.env.now();
-        let patience =
-            if is_last { deadline } else { now + work_of(&put).min(deadline.since(now) / 2).max(PATIENCE) };
-        match attempt(node, partition, candidate, &put, patience.min(deadline)).await {
+        let work = work_of(&put, deadline.since(now));
+        let patience = if is_last { deadline } else { now + work.min(deadline.since(now) / 2).max(PATIENCE) };
+        match attempt(node, partition, candidate, &put, work, patience.min(deadline)).await {
             Attempt::Answered(Err(failure)) if worth_another(&failure) => {
                 reason = failure.reason;
                 asked += 1;
@@ -119,9 +119,13 @@ pub(crate) async fn put_somewhere(
 }
 
 /// Returns how long a coordinator may be busy with the elements of a put, and silent meanwhile. If a second one took the put too, the
-/// collection would have each element twice.
-fn work_of(put: &Put) -> Duration {
-    Duration::from_micros(put.edits.as_ref().map_or(0, |edits| edits.list.len() as u64 * ELEMENT_US))
+/// collection would have each element twice. A put that clears a collection does not say how large that is, but its client has allowed
+/// more time than usual for it.
+fn work_of(put: &Put, left: Duration) -> Duration {
+    let clears = put.edits.as_ref().is_some_and(|edits| edits.clears);
+    let allowed =
+        if clears { left.saturating_sub(Duration::from_millis(REQUEST_MS)) / 2 } else { Duration::ZERO };
+    Duration::from_millis(put.work_ms()).max(allowed)
 }
 
 /// Corrects the reason if a coordinator refused a put because of the key's siblings. The coordinator reports only their
@@ -191,7 +195,14 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
     best.map(|(_, id)| id)
 }
 
-async fn attempt(node: &Node, partition: PartitionId, to: NodeId, put: &Put, patience: Mono) -> Attempt {
+async fn attempt(
+    node: &Node,
+    partition: PartitionId,
+    to: NodeId,
+    put: &Put,
+    work: Duration,
+    patience: Mono,
+) -> Attempt {
     node.0.env.probe(Probe::Forwarded);
     let body = PeerRequest::Forward { put: Box::new(put.clone()) };
     // The request's deadline is `patience`, so that the candidate does not begin the put after this node has stopped
@@ -204,7 +215,7 @@ async fn attempt(node: &Node, partition: PartitionId, to: NodeId, put: &Put, pat
         node.live().homes(partition).iter().for_each(|&home| node.ping_if_quiet(home));
         node.ping_if_quiet(to);
         // Of two coordinators at the same time, both may find that a condition holds.
-        gather.heed_silence(put.is_repeatable() && put.expect.is_none() && work_of(put) < PATIENCE);
+        gather.heed_silence(put.is_repeatable() && put.expect.is_none() && work < PATIENCE);
     }
     match gather.next(patience).await {
         Step::Answer(_, Answer::Said(PeerReply::Forward { result })) => {
@@ -236,5 +247,3 @@ fn hands_on(failure: &Failure) -> bool {
 const ATTEMPTS_MAX: usize = 2;
 /// How long the first candidate may take: twice as long as a home waits for a silent replica before it asks a fallback.
 const PATIENCE: Duration = Duration::from_millis(2 * FALLBACK_AFTER_MS_MAX);
-/// How many microseconds a slow cluster takes to store one element of a collection.
-const ELEMENT_US: u64 = 30;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::collection::{self, Edit, Edits, Expected, Kind, To};
 use gramme_core::{Content, Context, Key, Record, RequestId};
-use gramme_node::request::{Get, Request, Response};
+use gramme_node::request::{Call, Get, Request, Response};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT};
 use gramme_wire::{Body, Expect, PeerReply, PeerRequest, Put};
 use std::collections::BTreeMap;
@@ -332,5 +332,19 @@ fn a_write_that_expects_its_elements_fails_only_if_these_change_before_it() {
         talk(&[&first, &second]);
         assert_eq!(matches!(taking.response(), Response::Done(_)), is_applied);
         assert_eq!(fields_of(&held(&second)).contains_key("field 0003"), !is_applied);
+    }
+}
+
+#[test]
+fn a_delete_for_which_its_client_allows_more_time_waits_longer_for_the_first_home() {
+    for (timeout_ms, coordinators) in [(1000, 2), (9000, 1)] {
+        let story = Story::at_fallback();
+        let edits = Some(Edits { kind: Kind::Hash, clears: true, list: Vec::new() });
+        story.calls(Call::new(
+            timeout_ms,
+            write(Put { edits, ..Put::new(hash(), Content::Tombstone, RequestId(2)) }),
+        ));
+        story.pass_ms(900);
+        assert_eq!(story.heard_words().iter().filter(|(_, word)| *word == "forward").count(), coordinators);
     }
 }

@@ -207,7 +207,7 @@ impl Story {
         self.calls(Call { emptied: Some(Mono(self.world.now.get())), ..Call::new(1000, request) })
     }
 
-    fn calls(&self, call: Call) -> Pending {
+    pub fn calls(&self, call: Call) -> Pending {
         let slot = Rc::new(RefCell::new(None));
         let (node, answer) = (self.node.clone(), slot.clone());
         self.world.spawn(Box::pin(async move {

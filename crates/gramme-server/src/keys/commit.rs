@@ -14,12 +14,16 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{Edits, Expected, elements_of};
-use gramme_core::limits::{REQUEST_MS, RESP_COMMAND_BYTES_MAX, SPENT_MAX, UNREAD_PAUSE_BYTES};
+use gramme_core::limits::{
+    LOOKS_MAX, REQUEST_MS, REQUEST_MS_MAX, RESP_COMMAND_BYTES_MAX, SPENT_MAX, THAW_MS, UNREAD_PAUSE_BYTES,
+    elements_ms,
+};
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, Outcome, RequestId, Sibling, collection};
 use gramme_node::request::Got;
 use gramme_wire::{Done, Expect, Failure, Put, Reason};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 
 /// The reasons why commands get no answers of their own.
@@ -174,7 +178,8 @@ impl Work<'_, '_> {
             left = rest;
             for (key, got) in some.iter().zip(join_all(some.iter().map(|key| self.client.read(key))).await) {
                 match got {
-                    Ok(got) if only_presence => {
+                    // A large collection takes no memory here, and its size says how long a delete may take.
+                    Ok(got) if only_presence && got.record.large_collections().next().is_none() => {
                         let got = Got { record: got.record.without_values(), ..got };
                         self.found.insert(key.clone(), got);
                     }
@@ -258,12 +263,26 @@ impl Work<'_, '_> {
     async fn write_surely(&self, key: &Key, change: &Change) -> Result<Done, Box<Failure>> {
         let put = self.put(key, change);
         let again = put.expect.is_some().then(|| Put { retry: true, ..put.clone() });
-        let done = self.client.write_as(put, REQUEST_MS).await;
-        let (Err(failure), Some(again)) = (&done, again) else { return done };
+        let timeout_ms = time_for(&put, self.found.get(key));
+        let mut done = self.client.write_as(put, timeout_ms).await;
+        let Some(again) = again else { return done };
+        for _ in 0..LOOKS_MAX {
+            // An earlier write of a very large collection may have frozen a node. A write with a condition cannot come too late.
+            if self.written.is_empty()
+                || !done
+                    .as_ref()
+                    .is_err_and(|it| (&it.reason, it.outcome) == (&Reason::Frozen, Outcome::NotApplied))
+            {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(2 * THAW_MS)).await;
+            done = self.client.write_as(again.clone(), timeout_ms).await;
+        }
+        let Err(failure) = &done else { return done };
         if failure.reason != Reason::Unexpected || failure.outcome == Outcome::NotApplied {
             return done;
         }
-        match self.client.write_as(again.clone(), REQUEST_MS).await {
+        match self.client.write_as(again.clone(), timeout_ms).await {
             Err(_) if self.is_unknown(key, &again).await => {
                 Err(Box::new(Failure::not_applied(Reason::Unexpected)))
             }
@@ -428,6 +447,14 @@ impl Work<'_, '_> {
 fn bytes_of(got: &Got) -> usize {
     let value = |sibling: &Sibling| sibling.live_value(0).map_or(0, Bytes::len);
     got.record.siblings().iter().map(value).sum()
+}
+
+/// Returns how many milliseconds a write may take. Each of two coordinators has time for the elements that it stores and removes.
+fn time_for(put: &Put, found: Option<&Got>) -> u64 {
+    let replaces = put.edits.as_ref().is_none_or(|edits| edits.clears);
+    let replaced = found.filter(|_| replaces).into_iter().flat_map(|got| got.record.large_collections());
+    let removal_ms: u64 = replaced.map(|elements| elements_ms(elements.len(), 0)).sum();
+    (REQUEST_MS + 2 * (put.work_ms() + removal_ms)).min(REQUEST_MS_MAX)
 }
 
 /// Returns the edits with which a delete goes if the key holds a collection. Then its first home coordinates the delete, as it does

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use gramme_core::bucket::{Level, Mode};
-use gramme_core::collection::{self, Edits, Expected, To};
+use gramme_core::collection::{self, Edit, Edits, Expected, To};
 use gramme_core::hlc::Stamp;
 use gramme_core::limits::SIBLING_BYTES_VALUES_MAX;
+use gramme_core::limits::elements_ms;
 use gramme_core::record::{Content, Spent, checksum};
 use gramme_core::{Context, Dot, Key, NodeId, Outcome, Record, RequestId};
 use std::fmt;
@@ -83,6 +84,14 @@ impl Put {
         let mut edits = self.edits.iter().flat_map(|edits| &edits.list);
         let counts = self.adds.is_some() && !self.is_named;
         !counts && !edits.any(|edit| matches!(edit.to, To::Sum(_)))
+    }
+
+    /// Returns how many milliseconds a coordinator may be busy with the elements of this write.
+    pub fn work_ms(&self) -> u64 {
+        let list = self.edits.as_ref().map_or(&[][..], |edits| &edits.list);
+        let bytes_of =
+            |edit: &Edit| edit.name.len() + if let To::Value(value) = &edit.to { value.len() } else { 0 };
+        elements_ms(list.len(), list.iter().map(bytes_of).sum::<usize>() as u64)
     }
 
     /// Whether the write takes elements out of a collection. A tombstone with edits takes all.
