@@ -24,7 +24,9 @@ use crate::store::StoredRecord;
 use gramme_core::bucket::{BucketSettings, Level};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
 use gramme_core::record::Content;
-use gramme_core::{Context, Frontier, Key, Layout, NodeId, Outcome, PartitionId, Record, RequestId, Verdict};
+use gramme_core::{
+    Context, Frontier, Key, Layout, NodeId, Outcome, PartitionId, Record, RequestId, Verdict, collection,
+};
 use gramme_wire::{Done, Failure, PeerReply, Put, Reason};
 use std::rc::Rc;
 use tokio::sync::oneshot;
@@ -267,11 +269,13 @@ async fn prepare(
     match get(node, own.replica.partition(), read, look_until).await {
         Ok(got) => {
             explain.line(|| format!("read first: {} sibling(s)", got.record.siblings().len()));
+            // A write of a collection removes only the elements that its coordinator has.
+            let is_collection = collection::has_seen(&got.record);
             // If the record may have an earlier attempt at this write, merges the record here, so that the write adopts
             // that attempt. If a delete got a new dot instead, it would also cover what was written after the earlier
             // attempt.
             let is_known = put.made_in(&got.record).is_some();
-            if (put.retry || put.edits.is_some() || is_behind) && !got.record.is_empty() || is_known {
+            if (put.retry || is_behind || is_collection) && !got.record.is_empty() || is_known {
                 own.merge(node, put, &got.record, deadline).await?;
             }
             Ok((blind_delete && put.edits.is_none()).then_some(got.context))
