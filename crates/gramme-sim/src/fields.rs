@@ -1,6 +1,6 @@
 //! Clients that change the fields of one hash, which grows large. Every client uses fields of its own: it writes some, removes
 //! some that it has been shown, and adds to a number. Each addition to a number is another power of 4, so that the sum shows how
-//! often it counts.
+//! often it counts. In some runs the hash is a collection of another kind, and in some the clients also delete it.
 
 use crate::client::{Attempted, attempt, level};
 use crate::cluster::Cluster;
@@ -10,12 +10,12 @@ use crate::rng::Rng;
 use crate::timer::Sleep;
 use crate::workload::LWW;
 use bytes::Bytes;
-use gramme_core::collection::{Edit, Edits, Kind, To, elements_of};
+use gramme_core::collection::{Edit, Edits, Expected, Kind, To, shown};
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, Outcome, RequestId};
 use gramme_node::request::{Get, Request, Response};
-use gramme_wire::Put;
+use gramme_wire::{Expect, Put};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -27,6 +27,16 @@ pub struct FieldsClient {
     rng: Rng,
     writes: u32,
     sums: u32,
+}
+
+/// What a change says of the state that its client has read.
+enum Over {
+    Anything,
+    Seen(Context),
+    /// The same, and it deletes the whole.
+    All(Context),
+    /// Its elements must still be the same.
+    Same(Expected),
 }
 
 /// The hash that these clients change.
@@ -63,30 +73,55 @@ impl FieldsClient {
             match self.rng.below(10) {
                 0..=6 => self.set(host).await,
                 7 => self.remove(host).await,
+                _ if matches!(self.kind(), Kind::Set | Kind::List) => self.remove(host).await,
                 _ => self.add(host).await,
             }
         }
     }
 
+    fn kind(&self) -> Kind {
+        Kind::ALL[self.knobs.fields_kind % 4]
+    }
+
     async fn set(&mut self, host: usize) {
         let (number, first) = (self.number, self.writes * FIELDS);
-        let text = |n: u32| Bytes::from(format!("{n:.>60}"));
+        let text = |n: u32| match self.kind() {
+            Kind::Set => Bytes::new(),
+            Kind::Sorted => format!("{n:0>60}").into(),
+            _ => format!("{n:.>60}").into(),
+        };
         // Some names are too long for the key of a row.
         let name = |n: u32| format!("{number}-{n}{}", ".".repeat(if n % 100 == 99 { 600 } else { 0 }));
         let edit = |n| Edit { name: name(n).into(), to: To::Value(text(n)) };
-        self.change(host, (first..first + FIELDS).map(edit).collect(), None).await;
+        let list = (first..first + FIELDS).map(edit).collect();
+        self.change(host, list, Over::Anything).await;
     }
 
-    /// Reads the hash, and removes one field that it has.
+    /// Reads the hash, and removes one field that it has, or sometimes all.
     async fn remove(&mut self, host: usize) {
         let get = Get { r: level(self.knobs.r), ..Get::new(hash()) };
         let Some(Response::Got(got)) = self.attempt(host, Request::Get(get)).await else { return };
+        let Some(fields) = shown(&got.record, 0) else { return };
+        let gone = |name: &Bytes| Edit { name: name.clone(), to: To::Gone };
+        let way = if self.knobs.fields_cleared { self.rng.below(8) } else { 7 };
+        if way == 0 {
+            let set = fields.names().filter(|name| !name.starts_with(b"sum"));
+            return self.change(host, set.map(gone).collect(), Over::All(got.context)).await;
+        }
         let own = format!("{}-", self.number);
-        let names = got.record.siblings().iter().filter_map(elements_of).flat_map(|fields| fields.names());
-        let names: Vec<&Bytes> = names.filter(|name| name.starts_with(own.as_bytes())).collect();
+        let names: Vec<&Bytes> = fields.names().filter(|name| name.starts_with(own.as_bytes())).collect();
         if !names.is_empty() {
-            let name = names[self.rng.index(names.len())].clone();
-            self.change(host, vec![Edit { name, to: To::Gone }], Some(got.context)).await;
+            let edits = Edits {
+                kind: self.kind(),
+                clears: false,
+                list: vec![gone(names[self.rng.index(names.len())])],
+            };
+            let over = if way < 4 {
+                Over::Same(Expected::of(Some(&fields), &edits, None))
+            } else {
+                Over::Seen(got.context)
+            };
+            self.change(host, edits.list, over).await;
         }
     }
 
@@ -94,23 +129,31 @@ impl FieldsClient {
         if self.sums < SUMS_MAX {
             self.sums += 1;
             let to = To::Sum(1 << (2 * (self.sums - 1)));
-            self.change(host, vec![Edit { name: sum_of(self.number), to }], None).await;
+            self.change(host, vec![Edit { name: sum_of(self.number), to }], Over::Anything).await;
         }
     }
 
     /// Sends a change, and once more to another node if the first may not have made it. Nobody can repeat an addition.
-    async fn change(&mut self, host: usize, list: Vec<Edit>, context: Option<Context>) {
+    async fn change(&mut self, host: usize, list: Vec<Edit>, over: Over) {
         self.writes += 1;
         let request = RequestId(((FIRST + self.number as u128) << 64) | u128::from(self.writes));
         let attempts = if list.iter().any(|edit| matches!(edit.to, To::Sum(_))) { 1 } else { 2 };
-        let edits = Some(Edits { kind: Kind::Hash, clears: false, list: list.clone() });
-        let (value, w) = (Content::Value(Bytes::new()), level(self.knobs.w));
-        let mut put = Put { edits, context, w, ..Put::new(hash(), value, request) };
+        let (clears, w) = (matches!(over, Over::All(_)), level(self.knobs.w));
+        let edits =
+            Some(Edits { kind: self.kind(), clears, list: if clears { Vec::new() } else { list.clone() } });
+        let content = if clears { Content::Tombstone } else { Content::Value(Bytes::new()) };
+        let mut put = Put { edits, w, ..Put::new(hash(), content, request) };
+        match over {
+            Over::Anything => {}
+            Over::Seen(context) | Over::All(context) => put.context = Some(context),
+            Over::Same(expected) => put.expect = Some(Expect::Elements(expected)),
+        }
         let invoked = self.cluster.world().now();
         let op = FieldsOp {
             client: self.number,
             request,
             list,
+            clears_until: clears.then_some(u64::MAX),
             outcome: Outcome::NotApplied,
             is_single: true,
             invoked,
@@ -128,6 +171,12 @@ impl FieldsClient {
             let op = &mut self.history.borrow_mut().fields[at];
             op.returned = self.cluster.world().now();
             op.is_single &= nth == 0 && op.returned - began < SILENCE_NS;
+            let late = if op.is_single && outcome == Outcome::Applied {
+                0
+            } else {
+                2 * self.knobs.request_ms * 1_000_000
+            };
+            op.clears_until = clears.then_some(op.returned + late);
             let known = &mut op.outcome;
             *known = if outcome == Outcome::Applied { outcome } else { outcome.max(*known) };
             put.retry = *known == Outcome::MaybeApplied;

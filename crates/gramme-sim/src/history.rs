@@ -37,7 +37,10 @@ impl Default for History {
 pub struct FieldsOp {
     pub client: usize,
     pub request: RequestId,
+    /// If the change deletes the whole: the removal of all fields that its client was shown.
     pub list: Vec<Edit>,
+    /// If the change deletes the whole: until when a node may have carried that out.
+    pub clears_until: Option<u64>,
     /// What became of the change, as far as the client knows.
     pub outcome: Outcome,
     /// Whether only one node can have coordinated the change. Otherwise it may be there twice, and a removal sees only one.
@@ -252,9 +255,10 @@ impl History {
         }
         for op in &self.fields {
             let when = span(op.invoked, op.returned);
-            let FieldsOp { client, list, outcome, request, .. } = op;
+            let FieldsOp { client, list, outcome, request, clears_until, .. } = op;
+            let changes = if clears_until.is_some() { "deletes" } else { "changes" };
             let text =
-                format!("{when} client {client} changes the hash: {list:?} ({outcome}, request {request})");
+                format!("{when} client {client} {changes} the hash: {list:?} ({outcome}, request {request})");
             told.push((op.invoked, text));
         }
         told.sort();

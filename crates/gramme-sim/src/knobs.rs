@@ -95,6 +95,12 @@ pub struct Knobs {
     /// The number of clients that change the fields of one hash.
     #[serde(default)]
     pub fields_clients: usize,
+    /// Which kind of collection stands in the place of that hash, counted from 0: hash, set, sorted set, list.
+    #[serde(default)]
+    pub fields_kind: usize,
+    /// Whether these clients also delete the whole, and remove elements on the condition that they have not changed.
+    #[serde(default)]
+    pub fields_cleared: bool,
 }
 
 /// What makes the homes of a key equal after the faults.
@@ -233,6 +239,8 @@ impl Knobs {
             loses_node: false,
             lost_return: false,
             fields_clients: 0,
+            fields_kind: 0,
+            fields_cleared: false,
         };
         knobs.draw_ring(seed, loses);
         knobs.draw_fields(seed);
@@ -267,7 +275,7 @@ impl Knobs {
         let rng = &mut Rng::stream(seed, "fields knobs", 0);
         let loses_rows = |class: &Class| matches!(class, Class::Rot | Class::SilentLoss | Class::Lies);
         if rng.chance(FIELDS_PERMILLE) && !self.classes.iter().any(loses_rows) {
-            self.fields_clients = 2;
+            (self.fields_clients, self.fields_kind, self.fields_cleared) = (2, rng.index(4), rng.chance(500));
         }
     }
 

@@ -1,5 +1,6 @@
 //! At the end the hash has every field whose write was acknowledged and that nobody removed, none that its client removed after
-//! it was shown it, and each acknowledged addition once.
+//! it was shown it, and each acknowledged addition once. A delete of the whole removes what its client was shown, and may remove whatever was
+//! begun before it ended.
 
 use crate::evidence::{Evidence, Violation};
 use crate::fields::{hash, sum_of};
@@ -16,6 +17,7 @@ pub const RULE: &str = "fields";
 struct Known {
     set: Option<Outcome>,
     is_single: bool,
+    may_be_cleared: bool,
     removed: Option<Outcome>,
 }
 
@@ -28,11 +30,15 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let held = |name: &Bytes| fields.as_ref().and_then(|fields| fields.get(name));
     let mut known: BTreeMap<&Bytes, Known> = BTreeMap::new();
     let mut found = Vec::new();
+    let cleared_until =
+        ops.iter().filter(|op| op.outcome != Outcome::NotApplied).filter_map(|op| op.clears_until).max();
     for (op, edit) in ops.iter().flat_map(|op| op.list.iter().map(move |edit| (op, edit))) {
+        let may_be_cleared = cleared_until.is_some_and(|until| op.invoked <= until);
         match edit.to {
             To::Value(_) => {
                 let known = known.entry(&edit.name).or_default();
-                (known.set, known.is_single) = (Some(op.outcome), op.is_single);
+                (known.set, known.is_single, known.may_be_cleared) =
+                    (Some(op.outcome), op.is_single, may_be_cleared);
             }
             To::Gone => {
                 let removed = &mut known.entry(&edit.name).or_default().removed;
@@ -43,6 +49,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
                 let sum = held(&name).and_then(|text| whole(&text)).unwrap_or(0);
                 let times = sum / by % 4;
                 let (least, most) = range(op.outcome);
+                let least = if may_be_cleared { 0 } else { least };
                 if !(least..=most).contains(&times) {
                     let text = format!("{by}, which was {}, counts {times} times in {name:?}", op.outcome);
                     found.push(format!("{text} (request {})", op.request));
@@ -52,7 +59,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     }
     for (name, it) in known {
         let (least, most) = range(it.set.unwrap_or(Outcome::NotApplied));
-        let least = if it.removed > Some(Outcome::NotApplied) { 0 } else { least };
+        let least = if it.removed > Some(Outcome::NotApplied) || it.may_be_cleared { 0 } else { least };
         let most = if it.removed == Some(Outcome::Applied) && it.is_single { 0 } else { most };
         if !(least..=most).contains(&i64::from(held(name).is_some())) {
             let removed = it.removed.map_or("never".to_string(), |outcome| outcome.to_string());

@@ -1,4 +1,4 @@
-//! Walks in which clients add members to collections, remove them, add to a number among them, and delete the whole. At the end a
+//! Walks in which clients add members to hashes, sets, sorted sets or lists, remove them, add to a number among them, and delete the whole. At the end a
 //! member must be there if somebody has added it, and nobody who had seen that has removed it. The number must have each addition
 //! once that no DEL has seen. Every addition to a key is another power of 4.
 
@@ -32,6 +32,7 @@ impl World<'_> {
         let adds = match self.rng.below(12) {
             0..=5 => member,
             6..=8 => -member,
+            9 | 10 if matches!(self.kind, Kind::Set | Kind::List) => member,
             9 | 10 => next.filter(|&next| next < i64::MAX / 4).unwrap_or(member),
             _ => 0,
         };
@@ -42,13 +43,13 @@ impl World<'_> {
             1.. => (name_of(member), To::Value(Bytes::new())),
             _ => (name_of(member), To::Gone),
         };
-        let edits = Edits { kind: Kind::Hash, clears: false, list: vec![Edit { name, to }] };
+        let edits = Edits { kind: self.kind, clears: false, list: vec![Edit { name, to }] };
         let change = match adds {
             0 => Change::Replace,
             _ => Change::Edit { edits: &edits, first: 0, expiry: None },
         };
         let written = collection::write(&local, &mut sibling, change, None, self.past(at));
-        assert_eq!(written, Ok(true), "every value is a hash");
+        assert_eq!(written, Ok(true), "every value is of this kind");
         self.take(at, number, &local, &Context::of(&local, None), sibling);
     }
 }

@@ -11,6 +11,7 @@ use super::{Promise, Tally};
 use crate::rng::Rng;
 use bytes::Bytes;
 use gramme_core::closed::{self, Closed};
+use gramme_core::collection::Kind;
 use gramme_core::reclaim::{Arrival, Reply, Settling, admit, fill, is_amnesia, lean, purge};
 use gramme_core::record::checksum;
 use gramme_core::seen::SeenRow;
@@ -47,6 +48,8 @@ pub(super) struct World<'a> {
     pub(super) counts: bool,
     /// Whether clients change sets.
     pub(super) sets: bool,
+    /// What kind of collection these are.
+    pub(super) kind: Kind,
     /// How many runs a number keeps; see [`gramme_core::counter`].
     pub(super) runs_kept: usize,
     /// Whether homes remove tombstones. They do in most walks.
@@ -76,6 +79,7 @@ impl<'a> World<'a> {
             clients_retry: false,
             counts: false,
             sets: false,
+            kind: [Kind::Hash, Kind::Sorted, Kind::Set, Kind::List][seed as usize % 4],
             runs_kept: 0,
             reclaims: true,
             expires: false,
