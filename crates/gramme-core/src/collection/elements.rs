@@ -2,21 +2,23 @@
 //! costs the same however many elements there are.
 
 mod codec;
+mod sums;
 
 pub use codec::{read_versions, write_versions};
 
 use super::sorted::{Sorted, Summed};
 use super::{Edit, Kind, To};
-use crate::counter::{self, NoSum};
+use crate::counter::NoSum;
 use crate::hlc::Stamp;
 use crate::id::Dot;
 use crate::limits::{COLLECTION_BYTES_MAX, COLLECTION_ELEMENTS_MAX, COLLECTION_ROW_BYTES_MAX};
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
+use sums::{added, shown};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// What one write has put into an element.
@@ -304,62 +306,6 @@ impl Elements {
     }
 }
 
-/// Returns the value that readers see: the one set last, with what was added to it.
-fn shown(versions: &[Version]) -> Bytes {
-    let Some(last) = versions.last() else { return Bytes::new() };
-    if versions.len() == 1 {
-        return last.value.clone();
-    }
-    let (set, added) = latest(versions);
-    match set.map_or(Some(0), |set| counter::whole(&set.value)) {
-        Some(number) if added != 0 || set.is_none() => near(i128::from(number) + added),
-        _ => set.map_or_else(Bytes::new, |set| set.value.clone()),
-    }
-}
-
-/// Returns the version that was set last, and what was added to it. If only additions are left, those that came last count.
-fn latest(versions: &[Version]) -> (Option<&Version>, i128) {
-    let stamp = versions.last().map(|last| last.stamp);
-    let all = || versions.iter().filter(|version| Some(version.stamp) == stamp);
-    let added = all().filter(|it| it.adds).filter_map(|it| counter::whole(&it.value)).map(i128::from).sum();
-    (all().rfind(|version| !version.adds), added)
-}
-
-/// Returns the versions of an element after an addition. Each coordinator changes only what it has written itself: the value, or
-/// a version of its own. So two that add at the same time do not take back what the other one has added.
-fn added(versions: &[Version], by: i64, dot: Dot, kept: Option<usize>) -> Result<Vec<Version>, NoSum> {
-    let (set, sum) = latest(versions);
-    let before = set.map_or(Some(0), |set| counter::whole(&set.value)).ok_or(NoSum::NoInteger)?;
-    let total = i64::try_from(i128::from(before) + sum + i128::from(by)).map_err(|_| NoSum::Overflow)?;
-    let stamp = versions.last().map_or(BEGINNING, |last| last.stamp);
-    let mut left: Vec<Version> = versions.iter().filter(|it| it.stamp == stamp).cloned().collect();
-    let is_own = |version: &&mut Version| version.dot.incarnation == dot.incarnation;
-    let own = left.iter_mut().filter(is_own).find_map(|version| {
-        let sum = counter::whole(&version.value)?.checked_add(by)?;
-        Some((version, sum))
-    });
-    match own {
-        Some((version, sum)) => (version.dot, version.value) = (dot, sum.to_string().into()),
-        // One write leaves one version.
-        None if versions.iter().any(|it| it.dot == dot) => return Err(NoSum::Overflow),
-        None => left.push(Version { dot, stamp, adds: true, value: by.to_string().into() }),
-    }
-    if left.len() > kept.unwrap_or(ADDED_MAX) {
-        if kept.is_none() {
-            return Err(NoSum::Full);
-        }
-        // All homes have seen what is there. So the sum becomes a new value, a moment after the old one.
-        let value = total.to_string().into();
-        return Ok(Vec::from([Version { dot, stamp: Stamp(stamp.0 + 1), adds: false, value }]));
-    }
-    Ok(left)
-}
-
-/// Additions on two sides of a cut may exceed 64 bits together. Then readers get the nearest number that Redis can read.
-fn near(number: i128) -> Bytes {
-    (number.clamp(i64::MIN.into(), i64::MAX.into()) as i64).to_string().into()
-}
-
 fn checksum_of(name: &[u8], version: &Version) -> u64 {
     let mut head = [0; 25];
     head[..8].copy_from_slice(&version.dot.incarnation.0.to_le_bytes());
@@ -391,10 +337,6 @@ impl Score {
     }
 }
 
-/// The stamp of a number that began with an addition: any value that is set is newer.
-const BEGINNING: Stamp = Stamp(1);
-/// With more versions than this, no further coordinator can add to an element until all homes have seen it.
-const ADDED_MAX: usize = 256;
 /// About what a version takes beside its name and its value.
 const VERSION_BYTES: u64 = 20;
 

@@ -6,24 +6,24 @@
 //! needs a home's answer: a fallback may still have what all homes have removed. A read without a
 //! `min` context may be answered by fallbacks alone, and then shows only what their hints have.
 
+mod answers;
+mod behind;
 mod large;
 
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
 use crate::coordinate::plain::Left;
-use crate::coordinate::repair::repair;
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::Live;
 use crate::peers::{Answer, Gather, Step};
 use crate::probe::{Operation, Probe};
-use crate::request::{Get, Got, Health};
+use crate::request::{Get, Got};
 use crate::shard::state::{Asked, What};
 use crate::shard::{Node, local};
 use crate::store::rows::{self, KIND_DATA};
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
-use gramme_core::codec::decode_record;
 use gramme_core::limits::{HEDGE_PERCENT_MAX, LOOKS_MAX};
 use gramme_core::reclaim::{self, Reply};
 use gramme_core::{Context, Frontier, NodeId, PartitionId, Quorum, Record, Verdict};
@@ -300,89 +300,6 @@ impl Reading {
         self.explain.line(|| "one replica is slow: another was asked".to_string());
     }
 
-    fn take(&mut self, from: NodeId, answer: Answer) {
-        match answer {
-            Answer::Said(PeerReply::Read { complete, record, frontier }) => {
-                self.take_record(from, complete, record.unwrap_or_default(), &[], frontier)
-            }
-            Answer::Said(PeerReply::Changed { record, changes, frontier }) => {
-                self.take_record(from, true, record, &changes, frontier)
-            }
-            Answer::Said(PeerReply::Same) if !self.have.is_empty() => {
-                self.take_record(from, true, self.have.clone(), &[], Frontier::none());
-            }
-            Answer::Said(PeerReply::Refused { failure }) => {
-                self.damaged |= failure.reason == Reason::Damaged;
-                self.fail(from, &failure.reason.to_string());
-            }
-            other => self.fail(from, &other.to_string()),
-        }
-    }
-
-    fn take_record(
-        &mut self,
-        from: NodeId,
-        complete: bool,
-        encoded: Bytes,
-        changes: &[u8],
-        frontier: Frontier,
-    ) {
-        // Nearly always all homes answer the same bytes.
-        let same = self.answered.iter().find(|held| held.encoded == encoded && changes.is_empty());
-        let record = match same.map_or_else(|| self.read(&encoded, changes), |held| Ok(held.record.clone())) {
-            Ok(record) => record,
-            Err(what) => return self.fail(from, &what),
-        };
-        let home = self.live.reads().is_home(self.partition, from);
-        self.explain.line(|| {
-            let kind = if home { "home" } else { "fallback" };
-            format!("{} ({kind}) holds {}", self.node.name_of(from), describe(&record, complete))
-        });
-        self.fastest = self.fastest.or(home.then_some(from));
-        // Only the frontier of a home with a complete copy counts, since no other node reclaims.
-        let frontier = if home && complete { frontier } else { Frontier::none() };
-        let adds_nothing = same.is_some_and(|held| held.frontier == frontier);
-        self.answered.push(Answered { node: from, home, encoded, record, frontier });
-        if !adds_nothing {
-            let replies: Vec<Reply<'_>> = self.answered.iter().map(Answered::reply).collect();
-            let filled = reclaim::fill(&replies, self.node.past_ms());
-            (self.merged, self.conflicts) = (filled.record, !filled.conflicts.is_empty());
-        }
-        match (home, complete) {
-            (true, true) => {
-                self.complete_home = true;
-                self.quorum.ack(from, true);
-            }
-            // The record of an incomplete copy is merged, but the home does not count towards R, as if it were down.
-            (true, false) => {
-                self.incomplete += 1;
-                self.quorum.fail(from);
-            }
-            (false, _) => self.quorum.ack(from, false),
-        }
-    }
-
-    /// Decodes an answer and checks its values.
-    fn read(&self, encoded: &Bytes, changes: &[u8]) -> Result<Rc<Record>, String> {
-        if encoded.is_empty() {
-            return Ok(Rc::default());
-        }
-        let mut record = decode_record(encoded).map_err(|bad| bad.to_string())?;
-        self.node.0.store.complete(&self.row, &mut record, changes);
-        match record.siblings().iter().find(|sibling| !sibling.verifies()) {
-            None => Ok(Rc::new(record)),
-            Some(broken) => {
-                self.node.0.env.probe(Probe::Corrupt);
-                Err(format!("its value {} fails its checksum", broken.dot))
-            }
-        }
-    }
-
-    fn fail(&mut self, from: NodeId, why: &str) {
-        self.explain.line(|| format!("{} did not answer: {why}", self.node.name_of(from)));
-        self.quorum.fail(from);
-    }
-
     fn failure(&mut self) -> Failure {
         let reached = self.quorum.verdict() == Verdict::Reached;
         let reason = match () {
@@ -397,77 +314,6 @@ impl Reading {
             needed,
             explain: self.explain.take(),
             ..Failure::not_applied(reason)
-        }
-    }
-
-    /// Continues in the background after the client has its answer: collects the late answers, and then repairs the
-    /// homes whose answers had less. If all homes agree, no repair is sent.
-    fn go_on_behind(mut self) {
-        if self.asked_peers == 0 {
-            return;
-        }
-        let hedges = &self.node.0.hedges;
-        hedges.set(hedges.get().saturating_sub(1));
-        self.look_aside();
-        if !self.gather.is_waiting() {
-            return self.repair();
-        }
-        self.gather.heed_silence(false);
-        let Some(place) = self.node.linger() else { return self.repair() };
-        self.node.clone().spawn("late answers of a get", async move |_| {
-            let _place = place;
-            while let Step::Answer(peer, answer) = self.gather.next(self.gather.deadline()).await {
-                self.node.0.env.probe(Probe::LateAnswer);
-                self.take(peer, answer);
-            }
-            self.repair();
-        });
-    }
-
-    /// Sends the merged record to every home whose answer had less.
-    fn repair(self) {
-        if self.merged.is_empty() {
-            return;
-        }
-        if self.conflicts {
-            self.node.0.env.probe(Probe::Conflict);
-        }
-        let stale = self.stale_homes();
-        // While a large collection changes, the latest change is still on its way to the homes that are behind.
-        let is_passing = || self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
-        if !stale.is_empty() && !is_passing() {
-            let answers = self.answered.into_iter().map(|held| (held.node, held.record)).collect();
-            repair(&self.node, self.partition, &self.get.key, self.merged, answers, stale);
-        }
-    }
-
-    /// Returns the homes whose answers had less than the merged record, or too little for the client's `min` context,
-    /// each with the frontier that it answered with.
-    fn stale_homes(&self) -> Vec<(NodeId, Frontier)> {
-        let fails_session = |held: &Answered| {
-            let holds = |min: &Context| reclaim::session_holds(&min.clock, [held.reply()]);
-            self.get.min.as_ref().is_some_and(|min| !holds(min)) && held.record.lacks(&self.merged)
-        };
-        let is_stale = |held: &&Answered| {
-            held.home && (reclaim::is_behind(held.reply(), &self.merged) || fails_session(held))
-        };
-        self.answered.iter().filter(is_stale).map(|held| (held.node, held.frontier.clone())).collect()
-    }
-
-    /// If no home that was asked has a record, also asks the other homes, after the client has its answer: one of them
-    /// may have a record that the asked homes have lost.
-    fn look_aside(&mut self) {
-        let now = self.node.0.env.now();
-        if !self.merged.is_empty() || !self.node.0.repairs.borrow_mut().may_look_aside(now) {
-            return;
-        }
-        let layout = self.live.reads().clone();
-        let homes = self.not_asked.iter().copied().filter(|&id| layout.is_home(self.partition, id));
-        let there = |id: &NodeId| self.node.health(*id) == Health::Up;
-        for home in homes.filter(there).collect::<Vec<_>>() {
-            self.not_asked.retain(|&id| id != home);
-            self.quorum.asked(home, true);
-            self.ask(home);
         }
     }
 }
@@ -485,14 +331,6 @@ impl Answered {
     fn reply(&self) -> Reply<'_> {
         Reply { record: &self.record, frontier: &self.frontier }
     }
-}
-
-fn describe(record: &Record, complete: bool) -> String {
-    let held = match record.siblings() {
-        [] => "nothing".to_string(),
-        siblings => siblings.iter().map(|s| s.dot.to_string()).collect::<Vec<_>>().join(", "),
-    };
-    if complete { held } else { format!("{held}, and proves nothing by what it lacks") }
 }
 
 /// How far hedges may run ahead of their budget, counted in reads: a hedge costs 100 / [`HEDGE_PERCENT_MAX`] reads.

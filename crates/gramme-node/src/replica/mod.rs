@@ -1,7 +1,7 @@
 //! The replica of one partition on one node. All code that changes a replica's durable state is in this folder.
 //!
 //! ```text
-//! put       names and stores a write that this replica coordinates
+//! put       names and stores a write that this replica coordinates (`sent`: what the other homes get of it)
 //! merge     joins a record that another node sent
 //! take_over stores such a record without a join, if it is built on the one that is here
 //! seen      keeps the clock of all writes that were merged here
@@ -34,6 +34,7 @@ mod put;
 mod reclaim;
 mod refill;
 mod seen;
+mod sent;
 mod take_over;
 mod trees;
 mod unite;
@@ -43,8 +44,9 @@ pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
 pub(crate) use hint_store::{HintStore, Keeping};
 pub(crate) use hints::HintStores;
 pub(crate) use merge::{Merged, receive};
-pub(crate) use put::{Minted, Sent};
+pub(crate) use put::Minted;
 pub(crate) use reclaim::Look;
+pub(crate) use sent::Sent;
 pub(crate) use trees::Trees;
 pub(crate) use watched::Audited;
 

@@ -4,23 +4,20 @@
 //! Invariant: a replica takes each dot from a live counter and never from a stored clock.
 
 use crate::probe::Probe;
-use crate::replica::{Replica, Role, check_clock, united};
+use crate::replica::{Replica, Role, Sent, check_clock, united};
 use crate::store::{BatchId, StoredRecord, disk};
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::codec::{Mark, Writer, mark_of};
-use gramme_core::collection::{self, Changes, Edit, Elements, To, Unchanged, elements_of};
+use gramme_core::collection::{self, Edit, To, Unchanged, elements_of};
 use gramme_core::counter::{self, Change};
 use gramme_core::limits::{
-    COLLECTION_BYTES_MAX, COLLECTION_SENT_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX,
-    SIBLINGS_SOFT_MAX,
+    COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
 use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
 use gramme_storage::EngineError;
 use gramme_wire::{Expect, Put, Reason};
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// A write that was added to a batch of the store. The write is durable once `batch` is.
 pub(crate) struct Minted {
@@ -33,40 +30,6 @@ pub(crate) struct Minted {
     pub(crate) siblings: usize,
     /// The number after an addition.
     pub(crate) number: Option<i64>,
-}
-
-/// What the other homes get of a write.
-#[derive(Clone)]
-pub(crate) struct Sent {
-    /// The record. It has summaries in place of large collections, unless the write has made the first one.
-    pub(crate) record: Bytes,
-    /// The record on which this one is built, if it had one sibling.
-    pub(crate) after: Option<Mark>,
-    /// What the write has changed in a large collection.
-    pub(crate) changes: Bytes,
-}
-
-impl Sent {
-    fn of(stored: &StoredRecord, before: &StoredRecord) -> Sent {
-        let (after, mut changes) = (mark_of(&before.encoded), Writer::new());
-        let olds: Vec<&Arc<Elements>> = before.large_collections().collect();
-        for new in stored.large_collections().filter(|new| !olds.contains(new)) {
-            let nearest = match olds[..] {
-                [] => return Sent { after, ..Sent::as_it_is(stored.whole_up_to(COLLECTION_SENT_BYTES_MAX)) },
-                [one] => Some(one),
-                _ => olds.iter().copied().min_by_key(|old| new.differences(old).count()),
-            };
-            nearest.into_iter().for_each(|old| Changes::write(&mut changes, old, new, usize::MAX));
-        }
-        let changes =
-            if changes.len() > COLLECTION_SENT_BYTES_MAX { Bytes::new() } else { changes.into_bytes() };
-        Sent { record: stored.encoded.clone(), after, changes }
-    }
-
-    /// Sends a record, whatever the other homes hold.
-    pub(crate) fn as_it_is(record: Bytes) -> Sent {
-        Sent { record, after: None, changes: Bytes::new() }
-    }
 }
 
 impl Replica {

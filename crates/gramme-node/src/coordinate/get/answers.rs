@@ -1,0 +1,104 @@
+//! Takes the answers to a read: checks them, joins them, and counts them.
+
+use super::{Answered, Reading};
+use crate::peers::Answer;
+use crate::probe::Probe;
+use bytes::Bytes;
+use gramme_core::codec::decode_record;
+use gramme_core::reclaim::{self, Reply};
+use gramme_core::{Frontier, NodeId, Record};
+use gramme_wire::{PeerReply, Reason};
+use std::rc::Rc;
+
+impl Reading {
+    pub(super) fn take(&mut self, from: NodeId, answer: Answer) {
+        match answer {
+            Answer::Said(PeerReply::Read { complete, record, frontier }) => {
+                self.take_record(from, complete, record.unwrap_or_default(), &[], frontier)
+            }
+            Answer::Said(PeerReply::Changed { record, changes, frontier }) => {
+                self.take_record(from, true, record, &changes, frontier)
+            }
+            Answer::Said(PeerReply::Same) if !self.have.is_empty() => {
+                self.take_record(from, true, self.have.clone(), &[], Frontier::none());
+            }
+            Answer::Said(PeerReply::Refused { failure }) => {
+                self.damaged |= failure.reason == Reason::Damaged;
+                self.fail(from, &failure.reason.to_string());
+            }
+            other => self.fail(from, &other.to_string()),
+        }
+    }
+
+    fn take_record(
+        &mut self,
+        from: NodeId,
+        complete: bool,
+        encoded: Bytes,
+        changes: &[u8],
+        frontier: Frontier,
+    ) {
+        // Nearly always all homes answer the same bytes.
+        let same = self.answered.iter().find(|held| held.encoded == encoded && changes.is_empty());
+        let record = match same.map_or_else(|| self.read(&encoded, changes), |held| Ok(held.record.clone())) {
+            Ok(record) => record,
+            Err(what) => return self.fail(from, &what),
+        };
+        let home = self.live.reads().is_home(self.partition, from);
+        self.explain.line(|| {
+            let kind = if home { "home" } else { "fallback" };
+            format!("{} ({kind}) holds {}", self.node.name_of(from), describe(&record, complete))
+        });
+        self.fastest = self.fastest.or(home.then_some(from));
+        // Only the frontier of a home with a complete copy counts, since no other node reclaims.
+        let frontier = if home && complete { frontier } else { Frontier::none() };
+        let adds_nothing = same.is_some_and(|held| held.frontier == frontier);
+        self.answered.push(Answered { node: from, home, encoded, record, frontier });
+        if !adds_nothing {
+            let replies: Vec<Reply<'_>> = self.answered.iter().map(Answered::reply).collect();
+            let filled = reclaim::fill(&replies, self.node.past_ms());
+            (self.merged, self.conflicts) = (filled.record, !filled.conflicts.is_empty());
+        }
+        match (home, complete) {
+            (true, true) => {
+                self.complete_home = true;
+                self.quorum.ack(from, true);
+            }
+            // The record of an incomplete copy is merged, but the home does not count towards R, as if it were down.
+            (true, false) => {
+                self.incomplete += 1;
+                self.quorum.fail(from);
+            }
+            (false, _) => self.quorum.ack(from, false),
+        }
+    }
+
+    /// Decodes an answer and checks its values.
+    fn read(&self, encoded: &Bytes, changes: &[u8]) -> Result<Rc<Record>, String> {
+        if encoded.is_empty() {
+            return Ok(Rc::default());
+        }
+        let mut record = decode_record(encoded).map_err(|bad| bad.to_string())?;
+        self.node.0.store.complete(&self.row, &mut record, changes);
+        match record.siblings().iter().find(|sibling| !sibling.verifies()) {
+            None => Ok(Rc::new(record)),
+            Some(broken) => {
+                self.node.0.env.probe(Probe::Corrupt);
+                Err(format!("its value {} fails its checksum", broken.dot))
+            }
+        }
+    }
+
+    fn fail(&mut self, from: NodeId, why: &str) {
+        self.explain.line(|| format!("{} did not answer: {why}", self.node.name_of(from)));
+        self.quorum.fail(from);
+    }
+}
+
+fn describe(record: &Record, complete: bool) -> String {
+    let held = match record.siblings() {
+        [] => "nothing".to_string(),
+        siblings => siblings.iter().map(|s| s.dot.to_string()).collect::<Vec<_>>().join(", "),
+    };
+    if complete { held } else { format!("{held}, and proves nothing by what it lacks") }
+}

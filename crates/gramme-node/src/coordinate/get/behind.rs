@@ -1,0 +1,81 @@
+//! What a read does after its client has the answer: it collects the late answers, and repairs the homes that had less.
+
+use super::{Answered, Reading};
+use crate::coordinate::repair::repair;
+use crate::peers::Step;
+use crate::probe::Probe;
+use crate::request::Health;
+use gramme_core::{Context, Frontier, NodeId, reclaim};
+
+impl Reading {
+    /// Continues in the background after the client has its answer: collects the late answers, and then repairs the
+    /// homes whose answers had less. If all homes agree, no repair is sent.
+    pub(super) fn go_on_behind(mut self) {
+        if self.asked_peers == 0 {
+            return;
+        }
+        let hedges = &self.node.0.hedges;
+        hedges.set(hedges.get().saturating_sub(1));
+        self.look_aside();
+        if !self.gather.is_waiting() {
+            return self.repair();
+        }
+        self.gather.heed_silence(false);
+        let Some(place) = self.node.linger() else { return self.repair() };
+        self.node.clone().spawn("late answers of a get", async move |_| {
+            let _place = place;
+            while let Step::Answer(peer, answer) = self.gather.next(self.gather.deadline()).await {
+                self.node.0.env.probe(Probe::LateAnswer);
+                self.take(peer, answer);
+            }
+            self.repair();
+        });
+    }
+
+    /// Sends the merged record to every home whose answer had less.
+    fn repair(self) {
+        if self.merged.is_empty() {
+            return;
+        }
+        if self.conflicts {
+            self.node.0.env.probe(Probe::Conflict);
+        }
+        let stale = self.stale_homes();
+        // While a large collection changes, the latest change is still on its way to the homes that are behind.
+        let is_passing = || self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
+        if !stale.is_empty() && !is_passing() {
+            let answers = self.answered.into_iter().map(|held| (held.node, held.record)).collect();
+            repair(&self.node, self.partition, &self.get.key, self.merged, answers, stale);
+        }
+    }
+
+    /// Returns the homes whose answers had less than the merged record, or too little for the client's `min` context,
+    /// each with the frontier that it answered with.
+    fn stale_homes(&self) -> Vec<(NodeId, Frontier)> {
+        let fails_session = |held: &Answered| {
+            let holds = |min: &Context| reclaim::session_holds(&min.clock, [held.reply()]);
+            self.get.min.as_ref().is_some_and(|min| !holds(min)) && held.record.lacks(&self.merged)
+        };
+        let is_stale = |held: &&Answered| {
+            held.home && (reclaim::is_behind(held.reply(), &self.merged) || fails_session(held))
+        };
+        self.answered.iter().filter(is_stale).map(|held| (held.node, held.frontier.clone())).collect()
+    }
+
+    /// If no home that was asked has a record, also asks the other homes, after the client has its answer: one of them
+    /// may have a record that the asked homes have lost.
+    fn look_aside(&mut self) {
+        let now = self.node.0.env.now();
+        if !self.merged.is_empty() || !self.node.0.repairs.borrow_mut().may_look_aside(now) {
+            return;
+        }
+        let layout = self.live.reads().clone();
+        let homes = self.not_asked.iter().copied().filter(|&id| layout.is_home(self.partition, id));
+        let there = |id: &NodeId| self.node.health(*id) == Health::Up;
+        for home in homes.filter(there).collect::<Vec<_>>() {
+            self.not_asked.retain(|&id| id != home);
+            self.quorum.asked(home, true);
+            self.ask(home);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! What a coordinator sends of a write that it has stored.
+
+use crate::store::StoredRecord;
+use bytes::Bytes;
+use gramme_core::codec::{Mark, Writer, mark_of};
+use gramme_core::collection::{Changes, Elements};
+use gramme_core::limits::COLLECTION_SENT_BYTES_MAX;
+use std::sync::Arc;
+
+/// What the other homes get of a write.
+#[derive(Clone)]
+pub(crate) struct Sent {
+    /// The record. It has summaries in place of large collections, unless the write has made the first one.
+    pub(crate) record: Bytes,
+    /// The record on which this one is built, if it had one sibling.
+    pub(crate) after: Option<Mark>,
+    /// What the write has changed in a large collection.
+    pub(crate) changes: Bytes,
+}
+
+impl Sent {
+    pub(super) fn of(stored: &StoredRecord, before: &StoredRecord) -> Sent {
+        let (after, mut changes) = (mark_of(&before.encoded), Writer::new());
+        let olds: Vec<&Arc<Elements>> = before.large_collections().collect();
+        for new in stored.large_collections().filter(|new| !olds.contains(new)) {
+            let nearest = match olds[..] {
+                [] => return Sent { after, ..Sent::as_it_is(stored.whole_up_to(COLLECTION_SENT_BYTES_MAX)) },
+                [one] => Some(one),
+                _ => olds.iter().copied().min_by_key(|old| new.differences(old).count()),
+            };
+            nearest.into_iter().for_each(|old| Changes::write(&mut changes, old, new, usize::MAX));
+        }
+        let changes =
+            if changes.len() > COLLECTION_SENT_BYTES_MAX { Bytes::new() } else { changes.into_bytes() };
+        Sent { record: stored.encoded.clone(), after, changes }
+    }
+
+    /// Sends a record, whatever the other homes hold.
+    pub(crate) fn as_it_is(record: Bytes) -> Sent {
+        Sent { record, after: None, changes: Bytes::new() }
+    }
+}
