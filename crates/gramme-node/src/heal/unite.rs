@@ -1,4 +1,4 @@
-//! Replaces the siblings of a large collection with one that has the elements of all (`docs/protocol.md#collections`).
+//! Replaces the siblings of a large collection with one that has the elements of all (`docs/protocol.md#large-collections`).
 //!
 //! The next write of a client would do the same. But until then each read merges the elements in which the siblings differ, and after a
 //! long cut or a DEL these are many.
