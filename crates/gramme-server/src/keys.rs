@@ -41,6 +41,6 @@ pub(crate) use delivery::put_back_for_ever;
 #[cfg(test)]
 pub(crate) use draft::written_by;
 pub(crate) use draft::{Command, Draft, Found, Looks};
-pub(crate) use members::{Relies, as_json};
+pub(crate) use members::{ReliesOn, as_json};
 pub(crate) use pages::Listing;
 pub(crate) use turn::Turn;

@@ -10,19 +10,19 @@ use std::sync::Arc;
 
 /// What a command's changes of a collection depend on. It runs again if somebody else changes that meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Relies {
-    OnNothing,
-    /// On the elements that it changes.
-    OnNamed,
-    /// On these, and on their places: the first has this index, and the others follow. Below 0 both go from the end.
-    OnIndex(i64),
-    OnAll,
+pub(crate) enum ReliesOn {
+    Nothing,
+    /// The elements that it changes.
+    Named,
+    /// These, and their places: the first has this index, and the others follow. Below 0 both go from the end.
+    Index(i64),
+    All,
 }
 
-impl Relies {
+impl ReliesOn {
     /// Returns this if a command has found as many elements as it wanted. Otherwise it also relies on there being no more.
-    pub(crate) fn if_found(self, found: usize, wanted: usize) -> Relies {
-        if found == wanted { self } else { Relies::OnAll }
+    pub(crate) fn if_found(self, found: usize, wanted: usize) -> ReliesOn {
+        if found == wanted { self } else { ReliesOn::All }
     }
 }
 
@@ -39,7 +39,7 @@ impl Draft<'_> {
         at: usize,
         kind: Kind,
         list: Vec<Edit>,
-        relies: Relies,
+        relies: ReliesOn,
     ) -> Result<(), Unchanged> {
         let mut members = self.members(at, kind)?;
         let changed = Arc::make_mut(&mut members);
@@ -50,9 +50,9 @@ impl Draft<'_> {
         let before = self.take_change(at);
         let over_found = match relies {
             _ if self.is_script() => Over::Unchanged,
-            Relies::OnNothing => Over::Anything,
-            Relies::OnNamed if before.is_none() => Over::Elements(None),
-            Relies::OnIndex(index) if before.is_none() => Over::Elements(Some(index)),
+            ReliesOn::Nothing => Over::Anything,
+            ReliesOn::Named if before.is_none() => Over::Elements(None),
+            ReliesOn::Index(index) if before.is_none() => Over::Elements(Some(index)),
             _ => Over::Unchanged,
         };
         let is_there = held.is_some();

@@ -5,7 +5,7 @@ use super::glob::Pattern;
 use super::numbers::integer;
 use super::reply::Reply;
 use super::word;
-use crate::keys::{Draft, Looks, Relies};
+use crate::keys::{Draft, Looks, ReliesOn};
 use crate::metrics::Op;
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To, Unchanged};
@@ -39,7 +39,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, kind: Kind, names: &[Bytes]) -> Resu
     if list.is_empty() {
         return Ok(Reply::Integer(0));
     }
-    draft.edit_members(0, kind, list, Relies::OnNothing).map_err(unchanged)?;
+    draft.edit_members(0, kind, list, ReliesOn::Nothing).map_err(unchanged)?;
     let left = draft.members(0, kind).map_err(unchanged)?;
     Ok(Reply::Integer((before.len() - left.len()) as i64))
 }

@@ -6,7 +6,7 @@ use super::decimal::{Decimal, INFINITE};
 use super::numbers::integer;
 use super::reply::Reply;
 use super::session::wrong_number;
-use crate::keys::{Draft, Relies};
+use crate::keys::{Draft, ReliesOn};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) fn hset(args: &[Bytes]) -> Result<Action, Reply> {
     let list = pairs("hset", &args[2..])?;
     Ok(change(move |draft| {
         let before = fields(draft)?.len();
-        draft.edit_members(0, Kind::Hash, list.clone(), Relies::OnNothing).map_err(unchanged)?;
+        draft.edit_members(0, Kind::Hash, list.clone(), ReliesOn::Nothing).map_err(unchanged)?;
         Ok(Reply::Integer((fields(draft)?.len() - before) as i64))
     }))
 }
@@ -47,7 +47,7 @@ pub(super) fn hset(args: &[Bytes]) -> Result<Action, Reply> {
 pub(super) fn hmset(args: &[Bytes]) -> Result<Action, Reply> {
     let list = pairs("hmset", &args[2..])?;
     Ok(change(move |draft| {
-        draft.edit_members(0, Kind::Hash, list.clone(), Relies::OnNothing).map_err(unchanged)?;
+        draft.edit_members(0, Kind::Hash, list.clone(), ReliesOn::Nothing).map_err(unchanged)?;
         Ok(Reply::Ok)
     }))
 }
@@ -58,7 +58,7 @@ pub(super) fn hsetnx(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(change(move |draft| {
         let is_free = !fields(draft)?.contains(&list[0].name);
         if is_free {
-            draft.edit_members(0, Kind::Hash, list.clone(), Relies::OnNamed).map_err(unchanged)?;
+            draft.edit_members(0, Kind::Hash, list.clone(), ReliesOn::Named).map_err(unchanged)?;
         }
         Ok(Reply::Integer(is_free.into()))
     }))
@@ -100,7 +100,7 @@ pub(super) fn hincrbyfloat(args: &[Bytes]) -> Result<Action, Reply> {
 
 fn set_one(draft: &mut Draft<'_>, field: &Bytes, to: To) -> Result<(), Reply> {
     let list = vec![Edit { name: field.clone(), to }];
-    draft.edit_members(0, Kind::Hash, list, Relies::OnNamed).map_err(unchanged)
+    draft.edit_members(0, Kind::Hash, list, ReliesOn::Named).map_err(unchanged)
 }
 
 /// `HGET key field`.

@@ -8,7 +8,7 @@ use super::command::Action;
 use super::numbers::integer;
 use super::reply::Reply;
 use super::word;
-use crate::keys::{Draft, Relies};
+use crate::keys::{Draft, ReliesOn};
 use crate::random;
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To, items};
@@ -34,8 +34,8 @@ impl End {
     }
 
     /// Returns what a command relies on that takes items from this end.
-    fn relied_on(self) -> Relies {
-        Relies::OnIndex(if self == End::Left { 0 } else { -1 })
+    fn relied_on(self) -> ReliesOn {
+        ReliesOn::Index(if self == End::Left { 0 } else { -1 })
     }
 }
 
@@ -47,7 +47,7 @@ fn list(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
     draft.members(at, Kind::List).map_err(unchanged)
 }
 
-fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>, relies: Relies) -> Result<(), Reply> {
+fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>, relies: ReliesOn) -> Result<(), Reply> {
     if edits.is_empty() {
         Ok(())
     } else {
@@ -84,7 +84,7 @@ fn push(args: &[Bytes], end: End, needs_list: bool) -> Action {
         if needs_list && before.is_empty() {
             return Ok(Reply::Integer(0));
         }
-        let relies = if needs_list { Relies::OnAll } else { Relies::OnNothing };
+        let relies = if needs_list { ReliesOn::All } else { ReliesOn::Nothing };
         edit(draft, 0, added(&before, end, &values, drawn), relies)?;
         Ok(Reply::Integer((before.len() + values.len()) as i64))
     })
@@ -214,7 +214,7 @@ pub(super) fn lset(args: &[Bytes]) -> Result<Action, Reply> {
         let index = index.clone()?;
         let found = place(&list, index).and_then(|at| list.at(at));
         let (name, _) = found.ok_or_else(|| Reply::err("index out of range"))?;
-        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], Relies::OnIndex(index))?;
+        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], ReliesOn::Index(index))?;
         Ok(Reply::Ok)
     }))
 }
@@ -241,7 +241,7 @@ pub(super) fn linsert(args: &[Bytes]) -> Result<Action, Reply> {
             (Some((last, _)), None) => items::after(Some(&last), drawn),
             (None, first) => items::before(first.as_ref().map(|(name, _)| &name[..]), drawn),
         };
-        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], Relies::OnAll)?;
+        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], ReliesOn::All)?;
         Ok(Reply::Integer(list.len() as i64 + 1))
     }))
 }
@@ -256,7 +256,7 @@ pub(super) fn lrem(args: &[Bytes]) -> Result<Action, Reply> {
         let equal = from(&list, end).filter(|(_, _, item)| *item == value).take(count);
         let edits: Vec<Edit> = equal.map(|(_, name, _)| gone(name)).collect();
         let removed = edits.len();
-        edit(draft, 0, edits, Relies::OnNamed.if_found(removed, count))?;
+        edit(draft, 0, edits, ReliesOn::Named.if_found(removed, count))?;
         Ok(Reply::Integer(removed as i64))
     }))
 }
@@ -270,7 +270,7 @@ pub(super) fn ltrim(args: &[Bytes]) -> Result<Action, Reply> {
         let names =
             |from: usize, count: usize| list.iter_from(from).take(count).map(|(name, _)| gone(name.clone()));
         let edits = names(0, stays.start).chain(names(stays.end, list.len() - stays.end)).collect();
-        edit(draft, 0, edits, Relies::OnAll)?;
+        edit(draft, 0, edits, ReliesOn::All)?;
         Ok(Reply::Ok)
     }))
 }

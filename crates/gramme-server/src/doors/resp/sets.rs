@@ -5,7 +5,7 @@ use super::collections::{change, in_common, look, most, random, remove, scan, so
 use super::command::Action;
 use super::numbers::integer;
 use super::reply::Reply;
-use crate::keys::{Draft, Relies};
+use crate::keys::{Draft, ReliesOn};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To};
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ pub(super) fn sadd(args: &[Bytes]) -> Result<Action, Reply> {
         let before = members(draft, 0)?.len();
         // A member that is there is added again: somebody may be removing it elsewhere.
         draft
-            .edit_members(0, Kind::Set, added(names.iter().cloned()), Relies::OnNothing)
+            .edit_members(0, Kind::Set, added(names.iter().cloned()), ReliesOn::Nothing)
             .map_err(unchanged)?;
         Ok(Reply::Integer((members(draft, 0)?.len() - before) as i64))
     }))
@@ -82,7 +82,7 @@ pub(super) fn spop(args: &[Bytes]) -> Result<Action, Reply> {
         let taken = some_of(&*members(draft, 0)?, count.unwrap_or(1));
         let list = taken.iter().map(|name| Edit { name: name.clone(), to: To::Gone }).collect::<Vec<_>>();
         if !list.is_empty() {
-            let relies = Relies::OnNamed.if_found(taken.len(), count.unwrap_or(1) as usize);
+            let relies = ReliesOn::Named.if_found(taken.len(), count.unwrap_or(1) as usize);
             draft.edit_members(0, Kind::Set, list, relies).map_err(unchanged)?;
         }
         Ok(one_or_all(taken, count.is_some()))
@@ -149,7 +149,7 @@ fn store(join: fn(Names, &Elements) -> Names) -> Action {
         let count = result.len() as i64;
         draft.delete(0);
         if count > 0 {
-            draft.edit_members(0, Kind::Set, added(result.into_iter()), Relies::OnAll).map_err(unchanged)?;
+            draft.edit_members(0, Kind::Set, added(result.into_iter()), ReliesOn::All).map_err(unchanged)?;
         }
         Ok(Reply::Integer(count))
     })
@@ -188,10 +188,10 @@ pub(super) fn smove(args: &[Bytes]) -> Result<Action, Reply> {
         members(draft, 1)?;
         if is_there && !draft.is_same(0, 1) {
             draft
-                .edit_members(1, Kind::Set, added([name.clone()].into_iter()), Relies::OnNothing)
+                .edit_members(1, Kind::Set, added([name.clone()].into_iter()), ReliesOn::Nothing)
                 .map_err(unchanged)?;
             let gone = vec![Edit { name: name.clone(), to: To::Gone }];
-            draft.edit_members(0, Kind::Set, gone, Relies::OnNamed).map_err(unchanged)?;
+            draft.edit_members(0, Kind::Set, gone, ReliesOn::Named).map_err(unchanged)?;
         }
         Ok(Reply::Integer(is_there.into()))
     }))

@@ -7,7 +7,7 @@ use super::lists::{End, added};
 use super::numbers::{double, integer};
 use super::reply::Reply;
 use super::word;
-use crate::keys::{Draft, Looks, Relies};
+use crate::keys::{Draft, Looks, ReliesOn};
 use crate::metrics::Op;
 use crate::random;
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub(super) fn sort(args: &[Bytes]) -> Result<Action, Reply> {
         draft.delete(1);
         if count > 0 {
             let edits = added(&Elements::new(Kind::List), End::Right, &items, drawn);
-            draft.edit_members(1, Kind::List, edits, Relies::OnAll).map_err(unchanged)?;
+            draft.edit_members(1, Kind::List, edits, ReliesOn::All).map_err(unchanged)?;
         }
         Ok(Reply::Integer(count))
     };

@@ -9,7 +9,7 @@ use super::numbers::double;
 use super::reply::Reply;
 use super::session::wrong_number;
 use super::word;
-use crate::keys::{Draft, Relies};
+use crate::keys::{Draft, ReliesOn};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To};
 use std::collections::BTreeMap;
@@ -127,8 +127,8 @@ impl Adding {
         }
         let relies =
             match self.sums || self.only_new || self.only_known || self.only_higher || self.only_lower {
-                true => Relies::OnNamed.if_found(edits.len(), self.list.len()),
-                false => Relies::OnNothing,
+                true => ReliesOn::Named.if_found(edits.len(), self.list.len()),
+                false => ReliesOn::Nothing,
             };
         if !edits.is_empty() {
             draft.edit_members(0, Kind::Sorted, edits, relies).map_err(unchanged)?;
@@ -283,12 +283,12 @@ pub(super) fn pop(
     let place = |taken| if highest { members.len() - 1 - taken } else { taken };
     let ranked = |taken| members.ranked(place(taken)).map(|(score, name)| (name.clone(), score));
     let taken: Vec<Member> = (0..count.min(members.len())).filter_map(ranked).collect();
-    take(draft, at, &taken, Relies::OnIndex(if highest { -1 } else { 0 }).if_found(taken.len(), count))?;
+    take(draft, at, &taken, ReliesOn::Index(if highest { -1 } else { 0 }).if_found(taken.len(), count))?;
     Ok(taken)
 }
 
 /// Removes members that the command has found.
-fn take(draft: &mut Draft<'_>, at: usize, found: &[Member], relies: Relies) -> Result<(), Reply> {
+fn take(draft: &mut Draft<'_>, at: usize, found: &[Member], relies: ReliesOn) -> Result<(), Reply> {
     if found.is_empty() {
         return Ok(());
     }

@@ -8,7 +8,7 @@ use super::numbers::integer;
 use super::reply::Reply;
 use super::session::{unknown_subcommand, wrong_number};
 use super::word;
-use crate::keys::{Draft, Relies};
+use crate::keys::{Draft, ReliesOn};
 use bytes::Bytes;
 use gramme_core::collection::entries::{self, Id, LAST};
 use gramme_core::collection::{Edit, Elements, Kind, To};
@@ -70,7 +70,7 @@ impl Stream {
         let last = entries::last_id(&self.0).name();
         let keeps = names.contains(&last).then(|| Edit { name: LAST, to: To::Value(last) });
         let gone = names.into_iter().map(|name| Edit { name, to: To::Gone });
-        draft.edit_members(0, Kind::Stream, gone.chain(keeps).collect(), Relies::OnAll).map_err(unchanged)
+        draft.edit_members(0, Kind::Stream, gone.chain(keeps).collect(), ReliesOn::All).map_err(unchanged)
     }
 }
 
@@ -136,7 +136,7 @@ pub(super) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
             Reply::err("The ID specified in XADD is equal or smaller than the target stream top item")
         })?;
         let added = vec![Edit { name: id.name(), to: To::Value(value.clone()) }];
-        draft.edit_members(0, Kind::Stream, added, Relies::OnAll).map_err(unchanged)?;
+        draft.edit_members(0, Kind::Stream, added, ReliesOn::All).map_err(unchanged)?;
         if let Some(trim) = &trim {
             let stream = stream(draft, 0)?;
             stream.remove(draft, stream.beyond(trim))?;

@@ -1,7 +1,7 @@
 //! What the changes of a draft replace, and what commands see of earlier ones.
 
 use super::*;
-use crate::keys::Relies;
+use crate::keys::ReliesOn;
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{Elements, Kind};
 use gramme_core::record::checksum;
@@ -114,10 +114,10 @@ fn list() -> Found {
     found_with(Content::Elements(elements.into()))
 }
 
-const PUSH: Step = (Looks::Values, |draft| edit(draft, b"3", To::Value(Bytes::new()), Relies::OnNothing));
-const POP: Step = (Looks::Values, |draft| edit(draft, b"1", To::Gone, Relies::OnIndex(0)));
+const PUSH: Step = (Looks::Values, |draft| edit(draft, b"3", To::Value(Bytes::new()), ReliesOn::Nothing));
+const POP: Step = (Looks::Values, |draft| edit(draft, b"1", To::Gone, ReliesOn::Index(0)));
 
-fn edit(draft: &mut Draft<'_>, name: &'static [u8], to: To, relies: Relies) {
+fn edit(draft: &mut Draft<'_>, name: &'static [u8], to: To, relies: ReliesOn) {
     let edit = Edit { name: Bytes::from_static(name), to };
     draft.edit_members(0, Kind::List, vec![edit], relies).unwrap();
 }
@@ -158,7 +158,7 @@ fn each_change_of_a_collection_costs_the_same() {
     let add: Step = (Looks::Values, |draft| {
         let name = draft.members(0, Kind::Set).unwrap().len().to_string().into();
         draft
-            .edit_members(0, Kind::Set, vec![Edit { name, to: To::Value(Bytes::new()) }], Relies::OnNothing)
+            .edit_members(0, Kind::Set, vec![Edit { name, to: To::Value(Bytes::new()) }], ReliesOn::Nothing)
             .unwrap();
         draft.expire(0, Expiry::At(9000));
     });

@@ -5,7 +5,7 @@ use crate::doors::resp::collections::{change, count_of, of_several};
 use crate::doors::resp::command::Action;
 use crate::doors::resp::reply::Reply;
 use crate::doors::resp::session::wrong_number;
-use crate::keys::{Draft, Relies};
+use crate::keys::{Draft, ReliesOn};
 use crate::random;
 use bytes::Bytes;
 use std::ops::Range;
@@ -100,9 +100,9 @@ pub(in crate::doors::resp) fn move_one(
     let Some((_, name, item)) = from(&source, end).next() else { return Ok(None) };
     let arrives = added(&*list(draft, 1)?, to, std::slice::from_ref(&item), drawn);
     if draft.is_same(0, 1) {
-        edit(draft, 0, [arrives, vec![gone(name)]].concat(), Relies::OnAll)?;
+        edit(draft, 0, [arrives, vec![gone(name)]].concat(), ReliesOn::All)?;
     } else {
-        edit(draft, 1, arrives, Relies::OnNothing)?;
+        edit(draft, 1, arrives, ReliesOn::Nothing)?;
         edit(draft, 0, vec![gone(name)], end.relied_on())?;
     }
     Ok(Some(item))

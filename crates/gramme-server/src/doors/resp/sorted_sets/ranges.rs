@@ -6,7 +6,7 @@ use crate::doors::resp::command::Action;
 use crate::doors::resp::numbers::integer;
 use crate::doors::resp::reply::Reply;
 use crate::doors::resp::word;
-use crate::keys::Relies;
+use crate::keys::ReliesOn;
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind};
 
@@ -203,7 +203,7 @@ pub(super) fn store(draft: &mut crate::keys::Draft<'_>, found: Vec<Member>) -> R
     draft.delete(0);
     if count > 0 {
         let edits = found.into_iter().map(set_to).collect();
-        draft.edit_members(0, Kind::Sorted, edits, Relies::OnAll).map_err(unchanged)?;
+        draft.edit_members(0, Kind::Sorted, edits, ReliesOn::All).map_err(unchanged)?;
     }
     Ok(Reply::Integer(count))
 }
@@ -230,7 +230,7 @@ fn remove(args: &[Bytes], by: By) -> Result<Action, Reply> {
     let range = Range::new(by, &args[2], &args[3])?;
     Ok(change(move |draft| {
         let found = range.find(&*members(draft, 0)?);
-        take(draft, 0, &found, Relies::OnAll)?;
+        take(draft, 0, &found, ReliesOn::All)?;
         Ok(Reply::Integer(found.len() as i64))
     }))
 }
