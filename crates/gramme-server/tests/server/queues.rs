@@ -24,6 +24,8 @@ fn a_client_waits_until_there_is_an_item() {
         let mut worker = Redis::connect(cluster.resp(node % 3));
         // Commands behind it wait, too.
         worker.send(format!("{waits}\r\nPING\r\n").as_bytes());
+        let mut observer = Redis::connect(cluster.resp(node % 3));
+        while !observer.ask("INFO clients").contains("blocked_clients:1") {}
         pushes.ask(push);
         assert_eq!((worker.hear(), worker.hear()), (answer.to_owned(), "+PONG".to_owned()), "{waits}");
     }
