@@ -19,6 +19,9 @@ pub const COLLECTION_ELEMENTS_MAX: usize = 1 << 20;
 pub const COLLECTION_SENT_BYTES_MAX: usize = 4 << 20;
 /// Bytes of a collection that homes keep in one row. In a larger one each element has a row, so that a change writes little.
 pub const COLLECTION_ROW_BYTES_MAX: u64 = 8 << 10;
+/// Bytes of a collection up to which a fallback takes the place of each absent home. A hint has all elements, so a larger collection gets
+/// one only if the homes are too few for the write, or for two copies.
+pub const COLLECTION_HINT_BYTES_MAX: usize = 1 << 20;
 /// Returns how many milliseconds a slow cluster may take to store or remove so many elements of a collection, with so many bytes.
 pub fn elements_ms(count: usize, bytes: u64) -> u64 {
     (count as u64 * 30 + bytes / 16) / 1000

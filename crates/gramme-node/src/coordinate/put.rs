@@ -338,6 +338,7 @@ impl Writing {
         let counted = (live, quorum);
         let parts = (partition, key, minted.sent.clone());
         let mut spread = Spread::new(node, parts, gather, counted, buffered, explain);
+        spread.element_bytes = minted.element_bytes;
         spread.ask_homes(true, &stamp);
         spread.fill_seats();
         Writing { minted, spread, deadline }
@@ -358,6 +359,7 @@ impl Writing {
         let quorum = Quorums::new(&live, partition, Need { nodes: need, homes: pw });
         let (parts, explain) = ((partition, key, minted.sent.clone()), Explain::new(node, false));
         let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
+        spread.element_bytes = minted.element_bytes;
         spread.go_on(asked.into_iter().flatten(), began, stamp);
         Writing { minted, spread, deadline }
     }

@@ -18,7 +18,7 @@ use crate::replica::Sent;
 use crate::request::Health;
 use crate::shard::Node;
 use crate::shard::state::Asked;
-use gramme_core::limits::FALLBACK_AFTER_MS_MAX;
+use gramme_core::limits::{COLLECTION_HINT_BYTES_MAX, FALLBACK_AFTER_MS_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId, Verdict};
 use gramme_wire::{PeerReply, PeerRequest, Reason};
 use std::rc::Rc;
@@ -30,6 +30,8 @@ pub(super) struct Spread {
     partition: PartitionId,
     key: Key,
     sent: Sent,
+    /// About how many bytes of elements a fallback would have to fetch and store.
+    pub(super) element_bytes: usize,
     /// The layouts by which the answers are counted.
     live: Rc<Live>,
     /// The frontier that this node vouches for. It is sent with the record.
@@ -66,6 +68,7 @@ impl Spread {
             partition,
             key,
             sent,
+            element_bytes: 0,
             live,
             stamp: Frontier::none(),
             stale: Vec::new(),
@@ -265,6 +268,17 @@ impl Spread {
         }
     }
 
+    /// Whether the record is too large for a hint that is not needed: the homes that answer are enough for the quorum, and are two at
+    /// least. A home that returns then fetches what it has missed from these.
+    fn does_without_hints(&self) -> bool {
+        let answers = |id: NodeId| !self.node.is_silent(id) && self.node.health(id) != Health::Down;
+        let is_there =
+            |&id: &NodeId| self.quorum.has_acked(id) || (self.quorum.is_pending(id) && answers(id));
+        self.element_bytes > COLLECTION_HINT_BYTES_MAX
+            && self.live.homes(self.partition).into_iter().filter(is_there).count()
+                >= self.quorum.need().max(2)
+    }
+
     /// Asks the next fallback to take each vacant seat.
     pub(super) fn fill_seats(&mut self) {
         let need = match self.quorum.verdict() {
@@ -282,6 +296,9 @@ impl Spread {
                 if self.quorum.has_acked(me) {
                     self.seats.has(me);
                 }
+                continue;
+            }
+            if need != Need::Unmet && self.does_without_hints() {
                 continue;
             }
             let fallbacks = self.live.fallbacks(self.partition).into_iter();

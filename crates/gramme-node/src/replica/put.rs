@@ -24,6 +24,8 @@ pub(crate) struct Minted {
     pub(crate) dot: Dot,
     pub(crate) batch: BatchId,
     pub(crate) sent: Sent,
+    /// About how many bytes the elements of a large collection have.
+    pub(crate) element_bytes: usize,
     /// The client's context after the write.
     pub(crate) context: Context,
     /// How many siblings the key has now.
@@ -233,7 +235,8 @@ impl Replica {
         let stored = Rc::new(stored);
         let batch = self.append(row, local, stored.clone(), &record, [dot.incarnation]).map_err(disk)?;
         let (sent, context) = (Sent::of(&stored, local), self.context_after(&saw, &record, dot));
-        Ok(Minted { dot, batch, sent, context, siblings: record.siblings().len(), number: None })
+        let (element_bytes, siblings) = (stored.element_bytes(), record.siblings().len());
+        Ok(Minted { dot, batch, sent, element_bytes, context, siblings, number: None })
     }
 
     /// Whether this copy has all that the client of a context has seen of the key.
@@ -260,7 +263,7 @@ impl Replica {
         let record = local.record();
         let (context, siblings) = (self.context_after(&saw, record, dot), record.siblings().len());
         let (sent, batch) = (Sent::as_it_is(local.encoded.clone()), self.store.batch_of(row));
-        Some(Minted { dot, batch, sent, context, siblings, number })
+        Some(Minted { dot, batch, sent, element_bytes: local.element_bytes(), context, siblings, number })
     }
 
     /// Returns the client's context after a write, which left `record`. `saw` is the context of the write: the client's,

@@ -245,3 +245,27 @@ fn a_backup_and_a_restore_of_a_very_large_collection_send_it_in_pages() {
     assert_eq!(rows(&emptied, KIND_ELEMENT), rows(&first, KIND_ELEMENT));
     assert!(said.iter().all(|body| bytes_of(body) < 300_000));
 }
+
+/// Each short absence of a home made a fallback fetch, store and remove all elements, and stand still meanwhile.
+#[test]
+fn a_very_large_collection_gets_a_hint_only_if_fewer_than_two_homes_answer() {
+    let first = Story::at_home();
+    written(&first, &[], edit(0..20, Some(&"x".repeat(100_000)), 1));
+    let hints_after = |request, is_silent: bool| {
+        let put = first.asks(edit(0..1, Some("new"), request));
+        let mut hints = 0;
+        for _ in 0..200 {
+            for said in first.heard().iter().filter(|said| !is_silent || said.to != first.list[1]) {
+                hints += usize::from(word(&said.body) == "hint");
+                first.answers(said, PeerReply::Merge);
+            }
+            first.pass_ms(10);
+        }
+        put.done();
+        hints
+    };
+    first.lose(&first.list[2..3]);
+    assert_eq!(hints_after(2, false), 0);
+    first.world.frozen.borrow_mut().insert(first.list[1]);
+    assert!(hints_after(3, true) > 0);
+}
