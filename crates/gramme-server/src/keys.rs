@@ -35,7 +35,7 @@ pub(crate) use busy::BusyKeys;
 pub(crate) use call::{ShardHandle, get, put};
 pub(crate) use client::{KeyClient, needs_numbers};
 pub(crate) use commit::{Refusal, TOGETHER, commit, commit_one};
-pub(crate) use current::{Current, Expiry, written_at};
+pub(crate) use current::{Current, Expiry, unchanged, written_at};
 pub(crate) use cursor::Cursor;
 pub(crate) use delivery::put_back_for_ever;
 #[cfg(test)]

@@ -77,11 +77,15 @@ impl Replica {
             Some(Expect::Elements(_)) => {
                 !put.finds_as_expected(local.record(), settings.mode, self.env.time_ms())
             }
+            // The read has left out a tombstone that another home has reclaimed already.
+            Some(Expect::Absent) => local.record().values(self.env.time_ms()).any(is_new),
             Some(_) => local.record().siblings().iter().any(is_new),
         };
         if has_changed {
             return Err(Reason::Unexpected);
         }
+        // In an `lww` bucket the write replaces such a tombstone too.
+        let found = found.filter(|_| (put.expect, settings.mode) != (Some(Expect::Absent), Mode::Lww));
         if put.adds.is_some() && !hint_for.is_empty() {
             // The homes may have counted further.
             return Err(Reason::Unavailable);

@@ -4,7 +4,7 @@ use crate::world::*;
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::collection::{Edit, Edits, Kind, To};
-use gramme_core::{Key, Outcome, Record};
+use gramme_core::{Content, Frontier, Key, Outcome, Record};
 use gramme_node::Probe;
 use gramme_node::request::Request;
 use gramme_wire::{Body, Expect, PeerReply, PeerRequest, Put, Reason};
@@ -216,4 +216,20 @@ fn the_places_of_silent_homes_are_asked_for_durable_hints() {
     let hints = story.heard();
     let hint = hints.iter().find(|said| word(&said.body) == "hint").unwrap();
     assert!(matches!(hint.body, Body::Request(PeerRequest::Merge { buffered: false, .. })));
+}
+
+/// For some seconds after a delete, the coordinator took its own tombstone for a write that had come since its read.
+#[test]
+fn a_key_is_absent_if_another_home_has_reclaimed_the_tombstone_that_is_still_here() {
+    let story = Story::at_home();
+    let delete = story.asks(write(Put { content: Content::Tombstone, ..put("k", "", 1) }));
+    homes_hold(&story, &Record::new());
+    let dot = delete.done().dot;
+    let again = story.asks(write(expecting("k", "new", 2, Expect::Absent)));
+    for said in story.heard() {
+        let frontier = Frontier::from_bases([(dot.incarnation, dot.n)]);
+        story.answers(&said, PeerReply::Read { complete: true, record: None, frontier });
+    }
+    homes_hold(&story, &Record::new());
+    assert!(again.done().dot > dot);
 }

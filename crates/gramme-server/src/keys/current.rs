@@ -6,6 +6,7 @@ use gramme_core::collection::{Kind, elements_of};
 use gramme_core::record::Content;
 use gramme_core::{Sibling, View};
 use gramme_node::request::Got;
+use gramme_wire::Expect;
 
 /// The present value of a key, if it has one. Of several siblings it is the one written last.
 #[derive(Clone, Copy)]
@@ -62,6 +63,15 @@ impl<'r> Current<'r> {
             None => Expiry::ByBucket,
             Some(sibling) => sibling.expires_ms().map_or(Expiry::Never, Expiry::At),
         }
+    }
+}
+
+/// Returns the condition that a key is still as it was read. That of a key without a value does not name its tombstone: homes remove
+/// that at different times, so the coordinator may no longer have it.
+pub(crate) fn unchanged(got: &Got) -> Expect {
+    match got.record.values(got.now_ms).next() {
+        None => Expect::Absent,
+        Some(_) => Expect::Tag(got.record.tag()),
     }
 }
 

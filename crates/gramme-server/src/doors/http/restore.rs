@@ -229,9 +229,9 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<Given, P
         Some(sibling) => Put { request, ..put_of(key, sibling, got.now_ms, run) },
         None => Put::new(key.clone(), Content::Tombstone, request),
     };
-    let expect =
-        if got.record.siblings().is_empty() { Expect::Absent } else { Expect::Tag(got.record.tag()) };
-    match keys::put(service, time_for(row), Put { expect: Some(expect), retry: true, ..put }).await {
+    match keys::put(service, time_for(row), Put { expect: Some(keys::unchanged(&got)), retry: true, ..put })
+        .await
+    {
         Err(failure) if failure.reason == Reason::Unexpected => Ok(Given::Kept),
         written => {
             written?;

@@ -1,7 +1,7 @@
 //! Writes one key that commands have changed: makes a put of the change, and finds out what has become of it.
 
 use super::Work;
-use crate::keys::current::{Current, Expiry};
+use crate::keys::current::{Current, Expiry, unchanged};
 use crate::keys::draft::{Change, Expires, Over};
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
@@ -152,12 +152,4 @@ fn time_for(put: &Put, found: Option<&Got>) -> u64 {
 fn clearing(got: &Got) -> Option<Edits> {
     let kind = Current::of(got).kind().filter(|_| got.mode == Mode::Lww)?;
     Some(Edits { kind, clears: true, list: Vec::new() })
-}
-
-/// Returns the condition that a key is still as it was read.
-fn unchanged(got: &Got) -> Expect {
-    match got.record.siblings() {
-        [] => Expect::Absent,
-        _ => Expect::Tag(got.record.tag()),
-    }
 }

@@ -174,3 +174,13 @@ fn each_change_of_a_collection_costs_the_same() {
         assert!(late < 2 * early, "{early} bytes for the first thousand, {late} for the third");
     }
 }
+
+/// For some seconds after a DEL, one home had the tombstone and the first home no longer did. Commands that relied on the key then
+/// failed with TRYAGAIN, and workers of rq ended.
+#[test]
+fn a_command_that_finds_a_key_deleted_does_not_rely_on_its_tombstone() {
+    use crate::keys::unchanged;
+    use gramme_wire::Expect;
+    assert_eq!(unchanged(&found_with(Content::Tombstone)[&key("a")]), Expect::Absent);
+    assert!(matches!(unchanged(&list()[&key("a")]), Expect::Tag(_)));
+}
