@@ -46,7 +46,7 @@ pub(super) const ROWS: &[Entry] = &[
         (Exact, "The values together may have 64 MiB."), Keys(strings::mget)),
 
     row("set", -3, WRITE, (ONE, Needs::Arguments), ("string", "1.0.0", "Sets the string value of a key, ignoring its type."),
-        (Exact, "With NX, XX, GET or KEEPTTL one home decides."), Keys(strings::set)),
+        (Exact, "With NX, XX, GET or KEEPTTL one home decides. Without them it may not replace a counter or a collection whole; see Numbers."), Keys(strings::set)),
     row("setex", 4, WRITE, (ONE, WRITES), ("string", "2.0.0", "Sets the string value and the time to live of a key."),
         (Exact, ""), Keys(strings::setex)),
     row("psetex", 4, WRITE, (ONE, WRITES), ("string", "2.6.0", "Sets the string value of a key and its time to live in milliseconds."),
@@ -123,7 +123,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("hincrby", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Adds to the number in a field."), (OneHome, ""), Keys(hashes::hincrby)),
     row("hincrbyfloat", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.6.0", "Adds to the number in a field, which may have a fraction."), (OneHome, ""), Keys(hashes::hincrbyfloat)),
     row("spop", -2, &["write", "fast"], (ONE, BOTH), ("set", "1.0.0", "Removes random members, and returns them."), (OneHome, ""), Keys(sets::spop)),
-    row("smove", 4, &["write", "fast"], (PAIR, BOTH), ("set", "1.0.0", "Moves a member from one set to another."), (BestEffort, STORES), Keys(sets::smove)),
+    row("smove", 4, &["write", "fast"], (PAIR, BOTH), ("set", "1.0.0", "Moves a member from one set to another."), (BestEffort, MOVES_MEMBER), Keys(sets::smove)),
     row("sinterstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members that all sets have."), (BestEffort, STORES), Keys(sets::sinterstore)),
     row("sunionstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members of all sets."), (BestEffort, STORES), Keys(sets::sunionstore)),
     row("sdiffstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members that only the first set has."), (BestEffort, STORES), Keys(sets::sdiffstore)),
@@ -234,13 +234,13 @@ pub(super) const ROWS: &[Entry] = &[
         (BestEffort, TRANSACTIONS), Session(Client::unwatch)),
 
     row("eval", -3, SCRIPTS, (NONE, Needs::Arguments), ("scripting", "2.6.0", "Runs a Lua script."),
-        (OneHome, RUNS), Run::Script),
+        (BestEffort, RUNS), Run::Script),
     row("evalsha", -3, SCRIPTS, (NONE, Needs::Arguments), ("scripting", "2.6.0", "Runs a Lua script that the node remembers."),
-        (OneHome, RUNS), Run::Script),
+        (BestEffort, RUNS), Run::Script),
     row("eval_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a Lua script that only reads."),
-        (OneHome, RUNS), Run::Script),
+        (BestEffort, RUNS), Run::Script),
     row("evalsha_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a Lua script that the node remembers and that only reads."),
-        (OneHome, RUNS), Run::Script),
+        (BestEffort, RUNS), Run::Script),
     row("script", -2, &["noscript"], (NONE, FREE), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
         (ThisNode, "LOAD, EXISTS, FLUSH and KILL. Each node remembers scripts for itself; clients send a script again if a node does not know it."),
         Session(script::script)),
@@ -347,19 +347,22 @@ const fn row(
 
 const READ: &[&str] = &["readonly"];
 const WAITS: &str = "While a home fails or is silent, two clients may get one item; see Queues.";
-const MERGES: &str = "Changes of different elements on two sides of a cut all stay; see Collections.";
+const MERGES: &str = "Changes of different elements on both sides of a network partition all stay; see Collections. The count is no claim: racing clients can each get 1.";
 const JOINS: &str = "Items that are added on two sides of a cut all stay; see Lists.";
 const SORTS: &str = "ALPHA sorts by bytes, whatever the language. Each key for itself: not atomic.";
-const MOVES: &str = "The item is written to the new list first, and then leaves the old one.";
+const MOVES: &str =
+    "Not atomic: concurrent clients can double or lose an item, also on a healthy cluster; see Lists.";
+const MOVES_MEMBER: &str =
+    "Not atomic: concurrent clients can double or lose a member, also on a healthy cluster.";
 const SORTED: &str = "Elements come in the order of their bytes.";
-const CHOOSES: &str = "Changes of different members on two sides of a cut all stay. With NX, XX, GT, LT or INCR one home decides.";
+const CHOOSES: &str = "Changes of different members on both sides of a network partition all stay. With NX, XX, GT, LT or INCR one home decides. Without them the count is no claim: racing clients can each get 1.";
 const SUMS: &str = "Whole numbers that clients add on two sides of a cut all count.";
 const APPENDS: &str = "The number in the id of `*` begins at random; see Streams.";
 const TRIMS: &str = "With `~` it removes as many as without.";
 const STORES: &str = "Each key for itself: not atomic.";
 const SCRIPTS: &[&str] = &["write", "denyoom", "noscript", "movablekeys"];
 const SCRIPTS_THAT_READ: &[&str] = &["readonly", "noscript", "movablekeys"];
-const RUNS: &str = "Over several keys not all or nothing; see Scripts.";
+const RUNS: &str = "Not atomic over several keys, nor with DEL or PEXPIRE of a string: concurrent clients can lose and double writes, also on a healthy cluster; see Scripts.";
 const BLOCKING: &[&str] = &["write", "blocking"];
 const READ_COUNTED: &[&str] = &["readonly", "movablekeys"];
 const READ_FAST: &[&str] = &["readonly", "fast"];
@@ -400,10 +403,10 @@ const ANSWERS_ALL: &str = "Changes nothing: every node answers every key.";
 const ADDS: &str = "Each addition counts once, also if nodes add that cannot reach each other; see Numbers.";
 const EXTENDS: &str =
     "The value stays as it is. If another node takes a SET of the key meanwhile, the SET shows.";
-const TRANSACTIONS: &str = "Neither isolated nor all or nothing: see Transactions.";
-const COPIES: &str = "The new key is written first, and then the old one deleted.";
+const TRANSACTIONS: &str = "Neither isolated nor all or nothing: concurrent clients can lose and double writes, also on a healthy cluster; see Transactions.";
+const COPIES: &str = "Not atomic: the new key is written first, and then the old one deleted. Concurrent clients can double or lose a value, also on a healthy cluster.";
 const FLUSHES: &str = "Key by key: a large database takes longer than some clients wait, and goes on if they hang up. What is set meanwhile may stay. If some keys cannot be deleted, the error says how many were.";
-const DELETES: &str = "Each key is read, and deleted if it is there. A key set again meanwhile stays.";
+const DELETES: &str = "Each key is read, and deleted if it is there. A SET at the same moment can be deleted with it. The count is no claim: racing clients can each get 1.";
 
 /// The value of `since` for the commands that Redis does not have.
 const OWN: &str = env!("CARGO_PKG_VERSION");
