@@ -6,9 +6,13 @@
 //! reads no clock.
 
 mod change;
+mod outages;
 mod problems;
+mod verdict;
 
-use crate::figures::counted;
+pub(crate) use verdict::Layouts;
+
+use outages::Outage;
 use problems::{Cluster, Problem};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -22,6 +26,12 @@ struct Member<'a> {
     described: &'a Json,
     told: &'a Told,
     state: State,
+}
+
+impl<'a> Member<'a> {
+    fn zone(&self) -> &'a str {
+        self.described["zone"].as_str().unwrap_or_default()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,27 +126,31 @@ fn is_filling(says: &Json) -> bool {
 
 /// Returns the answer of `/v1/cluster/overview`. `asked` is the status of the asked node. `told` has the status of each
 /// member, in the order of `asked["members"]`. `change` describes the change of the ring.
-pub(crate) fn overview(asked: Json, told: &[Told], mut change: Json) -> Json {
+pub(crate) fn overview(asked: Json, told: &[Told], mut change: Json, layouts: Layouts<'_>) -> Json {
     let described = asked["members"].as_array().map_or(&[][..], Vec::as_slice);
     change["problems"] = change::problems(&change, described).iter().map(Problem::json).collect();
     change["held_up_by"] = change::held_up_by(&change, described).into_iter().collect();
-    let (verdict, nodes) = {
+    let (verdict, nodes, outages) = {
         let members = members(&asked, told);
-        let copies = asked["layout"]["n"].as_u64().unwrap_or(1);
         let leaving = change::names_of(&change["layout"]["leaving"]);
+        let mut outages = outages::find(&members, &leaving);
+        let in_outage = outages.iter().flat_map(|outage| outage.nodes.iter().copied()).collect();
         let mut nodes: Vec<Json> =
-            members.iter().map(|member| node_json(&asked, &members, member, &leaving)).collect();
+            members.iter().map(|member| node_json(&asked, &members, member, &leaving, &in_outage)).collect();
         let removed = removed(&change["layout"]);
         if removed.is_some() {
             // Drops the problems of all nodes: nobody talks to a removed node, so its view of the others is worthless.
             nodes.iter_mut().for_each(|node| node["problems"] = json!([]));
+            outages.clear();
         }
-        (removed.unwrap_or_else(|| verdict(copies, &members)), nodes)
+        let verdict = removed.unwrap_or_else(|| verdict::verdict(layouts, &members, &outages));
+        (verdict, nodes, outages.iter().map(Outage::json).collect::<Vec<_>>())
     };
     let (level, sentence) = verdict;
     json!({
         "verdict": { "level": level, "sentence": sentence },
         "nodes": nodes,
+        "outages": outages,
         "change": change,
         "asked": asked,
     })
@@ -157,7 +171,13 @@ fn members<'a>(asked: &'a Json, told: &'a [Told]) -> Vec<Member<'a>> {
     members
 }
 
-fn node_json(asked: &Json, members: &[Member<'_>], member: &Member<'_>, leaving: &BTreeSet<&str>) -> Json {
+fn node_json(
+    asked: &Json,
+    members: &[Member<'_>],
+    member: &Member<'_>,
+    leaving: &BTreeSet<&str>,
+    in_outage: &BTreeSet<&str>,
+) -> Json {
     let figure = |key: &str| asked["layout"][key].as_f64().unwrap_or(1.0);
     let slots = member.described["slots"].as_f64().unwrap_or(0.0);
     let slow = members.iter().filter(|member| member.state == State::Slow).count();
@@ -166,6 +186,7 @@ fn node_json(asked: &Json, members: &[Member<'_>], member: &Member<'_>, leaving:
         copies: figure("n") as u64,
         is_slow: 2 * slow > members.len(),
         leaving,
+        in_outage,
     };
     let problems: Vec<Json> = problems::of(member, &cluster).iter().map(Problem::json).collect();
     json!({
@@ -174,6 +195,7 @@ fn node_json(asked: &Json, members: &[Member<'_>], member: &Member<'_>, leaving:
         "colour": member.state.colour(),
         "share": slots / (figure("n") * figure("partitions")),
         "problems": problems,
+        "in_outage": in_outage.contains(member.name),
         "error": member.told.as_ref().err(),
         "described": member.described,
         "says": member.told.as_ref().ok(),
@@ -191,183 +213,5 @@ fn removed(layout: &Json) -> Option<(&'static str, String)> {
     ))
 }
 
-/// Returns the verdict, which says how many more nodes may fail. A majority of a key's `n` homes must answer, and the
-/// nodes that fail may all be homes of the same key.
-fn verdict(n: u64, members: &[Member<'_>]) -> (&'static str, String) {
-    let lost = members.iter().filter(|member| !member.state.serves()).count() as u64;
-    let unproven = members.iter().filter(|member| member.state == State::Unproven).count() as u64;
-    let up = members.len() as u64 - lost + unproven;
-    let mut of_all = format!("{up} of {} up", counted(members.len() as u64, "node", "nodes"));
-    if unproven > 0 {
-        of_all.push_str(&format!("; reads do not count {unproven} of them yet"));
-    }
-    let spare = (n - n / 2 - 1).checked_sub(lost);
-    match (lost, spare) {
-        (0, Some(0)) => {
-            ("healthy", format!("{of_all}; with N={n} no node may fail without failing requests"))
-        }
-        (0, Some(spare)) => {
-            ("healthy", format!("{of_all}; any {spare} may fail without failing a request at quorum"))
-        }
-        (_, Some(0)) => {
-            ("degraded", format!("{of_all}; requests at quorum go on, but no further node may fail"))
-        }
-        (_, Some(spare)) => {
-            ("degraded", format!("{of_all}; any {spare} more may fail without failing a request at quorum"))
-        }
-        (_, None) if up > n / 2 && up - unproven <= n / 2 => {
-            ("critical", format!("{of_all}: too few for a quorum, so reads at quorum fail; writes go on"))
-        }
-        (_, None) if up <= n / 2 => (
-            "critical",
-            format!("{of_all}; too few for a quorum: only requests for fewer answers, as r=1 and w=1, go on"),
-        ),
-        (_, None) => {
-            ("critical", format!("{of_all}; keys whose homes are mostly down cannot be read at quorum"))
-        }
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn asked(health: [&str; 3]) -> Json {
-        let member = |at: usize| {
-            json!({
-                "name": format!("n{at}"), "zone": format!("z{at}"), "slots": 256, "http": format!("h:{at}"),
-                "self": at == 0, "health": health[at], "p99_us": at * 1500,
-            })
-        };
-        json!({
-            "cluster": "c1", "version": "0.1.0", "layout": { "n": 3, "partitions": 256 },
-            "members": [member(0), member(1), member(2)],
-        })
-    }
-
-    fn says(standing: &str) -> Told {
-        Ok(json!({
-            "node": { "standing": standing, "draining": false, "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
-            "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850, "broken": null },
-        }))
-    }
-
-    fn silent() -> Told {
-        Err("it does not answer".into())
-    }
-
-    #[test]
-    fn the_verdict_says_what_may_still_fail() {
-        let up = || says("continuous");
-        for (health, told, level, begins) in [
-            (["up"; 3], [up(), up(), up()], "healthy", "3 of 3 nodes up; any 1 may fail without"),
-            (
-                ["up", "up", "down"],
-                [up(), up(), silent()],
-                "degraded",
-                "2 of 3 nodes up; requests at quorum go on, but no further",
-            ),
-            (
-                ["up"; 3],
-                [up(), says("unproven"), up()],
-                "degraded",
-                "3 of 3 nodes up; reads do not count 1 of them yet; requests at quorum go on",
-            ),
-            (
-                ["up", "up", "down"],
-                [says("unproven"), says("unproven"), silent()],
-                "critical",
-                "2 of 3 nodes up; reads do not count 2 of them yet: too few for a quorum, so reads",
-            ),
-            (
-                ["up", "down", "down"],
-                [up(), silent(), silent()],
-                "critical",
-                "1 of 3 nodes up; too few for a quorum",
-            ),
-            (["up", "suspect", "up"], [up(), up(), up()], "healthy", "3 of 3"),
-        ] {
-            let overview = overview(asked(health), &told, json!({}));
-            assert_eq!(overview["verdict"]["level"], level);
-            let sentence = overview["verdict"]["sentence"].as_str().unwrap();
-            assert!(sentence.starts_with(begins), "{sentence}");
-            let nodes = overview["nodes"].as_array().unwrap();
-            let is_problem = nodes.iter().any(|node| node["problems"][0].is_object());
-            assert_eq!(is_problem, level != "healthy", "{overview:#}");
-        }
-    }
-
-    #[test]
-    fn a_node_that_was_removed_says_so_instead_of_judging_the_others() {
-        let told = [says("continuous"), says("continuous"), silent()];
-        let change = json!({ "layout": { "name": "n0", "is_gone": true } });
-        let overview = overview(asked(["up", "down", "down"]), &told, change);
-        let sentence = overview["verdict"]["sentence"].as_str().unwrap();
-        assert!(sentence.starts_with("n0 was removed from this cluster"), "{sentence}");
-        let nodes = overview["nodes"].as_array().unwrap();
-        assert!(nodes.iter().all(|node| node["problems"] == json!([])), "{overview:#}");
-    }
-
-    #[test]
-    fn a_node_of_an_earlier_release_that_keeps_tombstones_is_named() {
-        let of = |reclaim: Json| -> Told {
-            let mut says = says("continuous")?;
-            says["store"]["reclaim"] = reclaim;
-            Ok(says)
-        };
-        let problems = |told: [Told; 3]| {
-            let overview = overview(asked(["up"; 3]), &told, json!({}));
-            let nodes = overview["nodes"].as_array().unwrap().clone();
-            nodes.iter().map(|node| node["problems"].as_array().unwrap().len()).collect::<Vec<_>>()
-        };
-        assert_eq!(problems([of(true.into()), of(false.into()), of(true.into())]), [0, 1, 0]);
-    }
-
-    #[test]
-    fn most_nodes_cannot_be_slower_than_their_neighbours() {
-        let up = || says("continuous");
-        let told = |slow: usize| {
-            let mut asked = asked(["up"; 3]);
-            (0..slow).for_each(|at| asked["members"][at]["degraded"] = true.into());
-            let overview = overview(asked, &[up(), up(), up()], json!({}));
-            overview["nodes"][0]["problems"][0]["what"].as_str().unwrap().to_owned()
-        };
-        assert!(told(1).contains("slower than its neighbours"), "{}", told(1));
-        assert!(told(2).contains("slower than usual, as most nodes do"), "{}", told(2));
-    }
-
-    #[test]
-    fn every_node_has_a_state_a_colour_and_its_share() {
-        let overview = overview(
-            asked(["up", "down", "up"]),
-            &[says("continuous"), says("continuous"), Err("it answers with status 401".into())],
-            json!({}),
-        );
-        let nodes = overview["nodes"].as_array().unwrap();
-        let words = |key: &str| nodes.iter().map(|node| node[key].as_str()).collect::<Vec<_>>();
-        assert_eq!(words("state"), [Some("up"), Some("cut off"), Some("no answer")]);
-        assert_eq!(words("colour"), [Some("green"), Some("red"), Some("yellow")]);
-        assert_eq!(words("error"), [None, None, Some("it answers with status 401")]);
-        assert!(nodes.iter().all(|node| (node["share"].as_f64().unwrap() - 1.0 / 3.0).abs() < 1e-9));
-        let of_the_silent = nodes[2]["problems"][0]["what"].as_str().unwrap();
-        assert!(of_the_silent.contains("h:2") && of_the_silent.contains("status 401"), "{of_the_silent}");
-    }
-
-    #[test]
-    fn a_node_that_fills_for_a_new_layout_serves_as_it_should() {
-        let with = |filling: u64, refilling: Json, trust: &str| {
-            let told = Ok(json!({
-                "node": { "standing": "unproven", "filling": filling, "trust": trust }, "refilling": refilling,
-            }));
-            State::of(&json!({ "health": "up" }), &told).as_str()
-        };
-        assert_eq!(with(3, json!([]), "continuous"), "filling");
-        assert_eq!(with(0, json!([]), "continuous"), "unproven", "it has just started");
-        assert_eq!(
-            with(3, json!([{ "partition": 1 }]), "continuous"),
-            "unproven",
-            "it lost something besides"
-        );
-        assert_eq!(with(3, json!([]), "proving"), "unproven", "it knows nobody yet");
-    }
-}
+mod tests;

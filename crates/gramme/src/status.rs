@@ -165,16 +165,38 @@ fn screen(overview: &Json, ring: &[String]) -> String {
             word(&problem["remedy"])
         ));
     }
-    for node in nodes {
-        for problem in node["problems"].as_array().into_iter().flatten() {
-            let (what, remedy) = (word(&problem["what"]), word(&problem["remedy"]));
-            text.push_str(&format!("\nwarning  {}: {what}: {remedy}", word(&node["name"])));
-        }
+    for problem in node_problems(overview) {
+        text.push_str(&format!("\nwarning  {}: {}", problem.subject, problem.sentence));
     }
     text.push_str(
         "\n* answered. P99: 99 % of the last few thousand questions that it sent to a node were answered within this time",
     );
     text
+}
+
+/// A problem of a node, or of several nodes that are down together.
+pub(crate) struct NodeProblem<'a> {
+    /// The node; `None` for an outage.
+    pub(crate) node: Option<&'a Json>,
+    pub(crate) subject: String,
+    /// What is wrong, and what to do.
+    pub(crate) sentence: String,
+}
+
+/// Returns the outages, and then the problems of the nodes that are in none of them.
+pub(crate) fn node_problems(overview: &Json) -> Vec<NodeProblem<'_>> {
+    let sentence = |problem: &Json| format!("{}: {}", word(&problem["what"]), word(&problem["remedy"]));
+    let mut found = Vec::new();
+    for outage in overview["outages"].as_array().into_iter().flatten() {
+        found.push(NodeProblem { node: None, subject: word(&outage["subject"]), sentence: sentence(outage) });
+    }
+    for node in overview["nodes"].as_array().into_iter().flatten().filter(|node| node["in_outage"] != true) {
+        for problem in node["problems"].as_array().into_iter().flatten() {
+            let subject = word(&node["name"]);
+            found.push(NodeProblem { node: Some(node), subject, sentence: sentence(problem) });
+        }
+    }
+    found
 }
 
 /// Returns the buckets with keys that have several values, each with the number of these keys.
@@ -277,6 +299,22 @@ mod tests {
         assert!(screen.contains(conflicts), "{screen}");
         assert!(screen.contains("\nn4 asks to join: gramme cluster join n4\nwarning  the ring: it waits for n3: start it again\nwarning  n2"), "{screen}");
         assert!(screen.contains("\nwarning  n2: it is down: start it again\n"), "{screen}");
+    }
+
+    #[test]
+    fn a_zone_that_is_down_gets_one_warning() {
+        let problems = json!([{ "what": "it is down", "remedy": "start it again" }]);
+        let node = |name: &str, in_outage: bool| json!({ "name": name, "in_outage": in_outage, "problems": problems });
+        let overview = json!({
+            "nodes": [node("n1", true), node("n2", true), node("n3", false)],
+            "outages": [{ "subject": "zone a", "what": "all its 2 nodes are down", "remedy": "start them" }],
+        });
+        let screen = screen(&overview, &[]);
+        let warnings: Vec<&str> = screen.lines().filter_map(|line| line.strip_prefix("warning  ")).collect();
+        assert_eq!(
+            warnings,
+            ["zone a: all its 2 nodes are down: start them", "n3: it is down: start it again"]
+        );
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub(super) struct Cluster<'a> {
     pub(super) is_slow: bool,
     /// The names of the removed nodes that still hand over what they have.
     pub(super) leaving: &'a BTreeSet<&'a str>,
+    /// The names of the nodes that are reported together, as an outage.
+    pub(super) in_outage: &'a BTreeSet<&'a str>,
 }
 
 /// Returns the problems of a member, the worst first.
@@ -46,7 +48,7 @@ pub(super) fn of(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
         found.extend(clock(says));
         found.extend(hints(says));
         found.extend(lag(says));
-        found.extend(tombstones(says, cluster.leaving));
+        found.extend(tombstones(says, &(cluster.leaving | cluster.in_outage)));
         found.extend(keeps_tombstones(says));
         found.extend(audits(says));
         found.extend(crowded_keys(says));
@@ -268,11 +270,11 @@ fn lag(says: &Json) -> Option<Problem> {
     ))
 }
 
-/// Finds tombstones that cannot be removed, and the nodes that have not seen them. A removed node is named elsewhere if
-/// it does not hand over what it has.
-fn tombstones(says: &Json, leaving: &BTreeSet<&str>) -> Option<Problem> {
+/// Finds tombstones that cannot be removed, and the nodes that have not seen them. Removed nodes and outages are
+/// reported elsewhere.
+fn tombstones(says: &Json, reported: &BTreeSet<&str>) -> Option<Problem> {
     let blocking = says["store"]["reclaim_blocked_by"].as_array()?.iter().filter_map(Json::as_str);
-    let blocking: Vec<&str> = blocking.filter(|name| !leaving.contains(name)).collect();
+    let blocking: Vec<&str> = blocking.filter(|name| !reported.contains(name)).collect();
     let count = says["store"]["tombstones"].as_u64().filter(|count| *count > 0)?;
     let have = if blocking.len() == 1 { "has" } else { "have" };
     let first = blocking.first()?;
@@ -425,7 +427,9 @@ mod tests {
         let described = json!({});
         let member = Member { name: "n", described: &described, told: &told, state: State::Full };
         for copies in [1, 3] {
-            let found = of(&member, &Cluster { nodes: 5, copies, is_slow: false, leaving: &BTreeSet::new() });
+            let none = &BTreeSet::new();
+            let found =
+                of(&member, &Cluster { nodes: 5, copies, is_slow: false, leaving: none, in_outage: none });
             assert_eq!(found.len(), 4, "{found:#?}");
             assert!(found.iter().all(|problem| !problem.remedy.is_empty()));
         }

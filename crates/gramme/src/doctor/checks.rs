@@ -4,7 +4,7 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::status::word;
+use crate::status::{NodeProblem, node_problems, word};
 use gramme_core::bucket::Level;
 use gramme_server::figures::counted;
 use serde_json::Value as Json;
@@ -26,8 +26,13 @@ pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, R
     let of_each = |check: fn(&str, &Json) -> Found| -> Found {
         says.iter().flat_map(|(name, says)| check(name, says)).collect()
     };
-    let checks: [(&'static str, Found, &str); 13] = [
-        ("nodes", nodes.iter().flat_map(problems).collect(), "every node answers and serves"),
+    let checks: [(&'static str, Found, &str); 14] = [
+        (
+            "nodes",
+            node_problems(overview).into_iter().map(problem).collect(),
+            "every node answers and serves",
+        ),
+        ("homes", homes(&overview["verdict"]), ""),
         ("links", links(&says), "the nodes that answer reach each other"),
         ("versions", versions(&says), "the nodes that answer run one version with one layout"),
         ("clocks", vec![clocks::judge(readings)], ""),
@@ -60,16 +65,20 @@ pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, R
         .collect()
 }
 
-/// Returns the problems of a node of which `gramme status` warns, such as those of its hints, tombstones, audits and
-/// rows.
-fn problems(node: &Json) -> Found {
-    let is_bad = node["colour"] == "red" || node["state"] == "full";
-    let of = |problem: &Json| {
-        let says =
-            format!("{}: {}: {}", word(&node["name"]), word(&problem["what"]), word(&problem["remedy"]));
-        (if is_bad { Bad } else { Warn }, says)
+/// Returns a problem of which `gramme status` warns, such as one of a node's hints, tombstones, audits or rows.
+fn problem(problem: NodeProblem<'_>) -> (Verdict, String) {
+    let is_bad = problem.node.is_none_or(|node| node["colour"] == "red" || node["state"] == "full");
+    (if is_bad { Bad } else { Warn }, format!("{}: {}", problem.subject, problem.sentence))
+}
+
+/// Returns the verdict of `gramme status`, which says whether every partition has a quorum of live homes.
+fn homes(verdict: &Json) -> Found {
+    let level = match verdict["level"].as_str() {
+        Some("critical") => Bad,
+        Some("degraded") => Warn,
+        _ => Fine,
     };
-    node["problems"].as_array().into_iter().flatten().map(of).collect()
+    vec![(level, word(&verdict["sentence"]))]
 }
 
 /// Finds nodes that answer us, but cannot reach each other.

@@ -39,6 +39,7 @@ pub(super) fn answered(view: &View, load: Option<&Load>, time_ms: u64) -> Json {
         "asked": overview["asked"]["node"]["name"],
         "cluster": overview["asked"]["cluster"],
         "verdict": overview["verdict"],
+        "outages": overview["outages"],
         "get": all.as_ref().map(|rates| rate(&rates[0])),
         "put": all.as_ref().map(|rates| rate(&rates[1])),
         "nodes": nodes.collect::<Vec<_>>(),

@@ -8,7 +8,7 @@ use super::ring;
 use super::terminal::{Line, Paint, Size};
 use super::view::{Rate, Row, View};
 use crate::status::load::Load;
-use crate::status::word;
+use crate::status::{node_problems, word};
 use gramme_server::figures::{bytes, counted, grouped, span};
 use serde_json::Value as Json;
 use std::time::Duration;
@@ -305,12 +305,10 @@ fn wrong(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
         let sentence = format!("{}: {}", word(&problem["what"]), word(&problem["remedy"]));
         problems.push((Paint::Warn, "the ring: ".to_string(), sentence));
     }
-    for node in shown.view.nodes() {
-        let paint = if node["colour"] == "red" { Paint::Bad } else { Paint::Warn };
-        for problem in node["problems"].as_array().into_iter().flatten() {
-            let sentence = format!("{}: {}", word(&problem["what"]), word(&problem["remedy"]));
-            problems.push((paint, format!("{}: ", word(&node["name"])), sentence));
-        }
+    for problem in node_problems(&shown.view.overview) {
+        let is_bad = problem.node.is_none_or(|node| node["colour"] == "red");
+        let paint = if is_bad { Paint::Bad } else { Paint::Warn };
+        problems.push((paint, format!("{}: ", problem.subject), problem.sentence));
     }
     problems.sort_by_key(|(paint, _, _)| *paint != Paint::Bad);
     problems.iter().flat_map(|(paint, name, sentence)| under(*paint, name, sentence, columns)).collect()

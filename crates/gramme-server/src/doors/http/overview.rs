@@ -10,7 +10,7 @@ pub(super) mod latency;
 use super::cluster;
 use super::input;
 use super::problem::Problem;
-use crate::health::{self, Told};
+use crate::health::{self, Layouts, Told};
 use crate::service::Service;
 use axum::body::Body;
 use axum::extract::State;
@@ -63,10 +63,11 @@ pub(super) async fn overview(
 
 async fn gather(service: &Service) -> Value {
     let asked = cluster::status_json(service).await;
+    let ring = service.cluster.ring();
     let members = asked["members"].as_array().map_or(&[][..], Vec::as_slice);
     let told = futures_util::future::join_all(members.iter().map(|member| word_of(service, &asked, member)));
     let (told, change): (Vec<Told>, Value) = tokio::join!(told, change::gather(service));
-    health::overview(asked, &told, change)
+    health::overview(asked, &told, change, Layouts { reads: &ring.reads, newest: &ring.newest })
 }
 
 /// Returns the status of a member.

@@ -101,12 +101,13 @@ export function unseen(node) {
   return behind && behind.reduce((sum, lag) => sum + lag.unseen, 0);
 }
 
-/** Returns all problems with the names of their nodes: those of the ring first, then of nodes that do not serve. */
+/** Returns all problems with the names of their nodes: those of the ring first, then outages, then of nodes that do not serve. */
 export function problems(overview) {
   const rank = { red: 0, yellow: 1, green: 2 };
-  const worst = [...overview.nodes].sort((a, b) => rank[a.colour] - rank[b.colour]);
+  const worst = overview.nodes.filter((node) => !node.in_outage).sort((a, b) => rank[a.colour] - rank[b.colour]);
   const ofRing = overview.change.problems.map((problem) => ({ node: 'the ring', ...problem }));
-  return [...ofRing, ...worst.flatMap((node) => node.problems.map((problem) => ({ node: node.name, ...problem })))];
+  const outages = (overview.outages ?? []).map(({ subject, what, remedy }) => ({ node: subject, what, remedy }));
+  return [...ofRing, ...outages, ...worst.flatMap((node) => node.problems.map((problem) => ({ node: node.name, ...problem })))];
 }
 
 const sum = (nodes, path) => nodes.reduce((total, node) => total + (at(node, path) || 0), 0);

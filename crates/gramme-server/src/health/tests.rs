@@ -1,0 +1,260 @@
+use super::*;
+use gramme_core::{Layout, NodeId, PartitionId};
+
+/// Returns the layout of nodes n0, n1 and so on, which lie in the zones z0, z1 and so on in turn.
+fn layout(nodes: usize, zones: usize) -> Layout {
+    let member = |at: usize| gramme_core::Member {
+        id: id(at),
+        name: format!("n{at}"),
+        address: format!("p:{at}"),
+        http: format!("h:{at}"),
+        zone: format!("z{}", at % zones),
+        weight: 1,
+    };
+    Layout::first((0..nodes).map(member).collect(), 3, 256).unwrap()
+}
+
+fn id(at: usize) -> NodeId {
+    NodeId(at as u64 + 1)
+}
+
+/// Returns the overview of three nodes whose ring does not change.
+fn overview(asked: Json, statuses: &[Told], change: Json) -> Json {
+    let layout = layout(3, 3);
+    super::overview(asked, statuses, change, Layouts { reads: &layout, newest: &layout })
+}
+
+/// Returns the overview of a ring that moves from `reads` to `newest`, which has all its nodes. Each node that is up
+/// says that it reads by `read_by_others`.
+fn overview_without(down: &[usize], reads: &Layout, newest: &Layout, read_by_others: &Layout) -> Json {
+    let describe = |(at, member): (usize, &gramme_core::Member)| {
+        let health = if down.contains(&at) { "down" } else { "up" };
+        json!({ "id": member.id.to_string(), "name": member.name, "zone": member.zone, "health": health })
+    };
+    let members: Vec<Json> = newest.members().iter().enumerate().map(describe).collect();
+    let status = json!({ "layout": { "hash": read_by_others.hash().to_string() } });
+    let statuses: Vec<Told> =
+        (0..members.len()).map(|at| if down.contains(&at) { silent() } else { Ok(status.clone()) }).collect();
+    let asked = json!({ "layout": { "n": 3, "partitions": 256 }, "members": members });
+    super::overview(asked, &statuses, json!({}), Layouts { reads, newest })
+}
+
+fn first_line(overview: &Json) -> String {
+    let verdict = &overview["verdict"];
+    format!("{} {}", verdict["level"].as_str().unwrap(), verdict["sentence"].as_str().unwrap())
+}
+
+fn asked(health: [&str; 3]) -> Json {
+    let member = |at: usize| {
+        json!({
+            "id": id(at).to_string(), "name": format!("n{at}"), "zone": format!("z{at}"), "slots": 256,
+            "http": format!("h:{at}"),
+            "self": at == 0, "health": health[at], "p99_us": at * 1500,
+        })
+    };
+    json!({
+        "cluster": "c1", "version": "0.1.0", "layout": { "n": 3, "partitions": 256 },
+        "members": [member(0), member(1), member(2)],
+    })
+}
+
+fn says(standing: &str) -> Told {
+    Ok(json!({
+        "node": { "standing": standing, "draining": false, "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
+        "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850, "broken": null },
+    }))
+}
+
+fn silent() -> Told {
+    Err("it does not answer".into())
+}
+
+#[test]
+fn the_verdict_says_what_may_still_fail() {
+    let up = || says("continuous");
+    for (health, told, level, begins) in [
+        (["up"; 3], [up(), up(), up()], "healthy", "3 of 3 nodes up; any 1 may fail without"),
+        (
+            ["up", "up", "down"],
+            [up(), up(), silent()],
+            "degraded",
+            "2 of 3 nodes up; requests at quorum go on, but no further",
+        ),
+        (
+            ["up"; 3],
+            [up(), says("unproven"), up()],
+            "degraded",
+            "3 of 3 nodes up; reads do not count 1 of them yet; requests at quorum go on",
+        ),
+        (
+            ["up", "up", "down"],
+            [says("unproven"), says("unproven"), silent()],
+            "critical",
+            "2 of 3 nodes up; reads do not count 2 of them yet: too few for a quorum, so reads",
+        ),
+        (
+            ["up", "down", "down"],
+            [up(), silent(), silent()],
+            "critical",
+            "1 of 3 nodes up; too few for a quorum",
+        ),
+        (["up", "suspect", "up"], [up(), up(), up()], "healthy", "3 of 3"),
+    ] {
+        let overview = overview(asked(health), &told, json!({}));
+        assert_eq!(overview["verdict"]["level"], level);
+        let sentence = overview["verdict"]["sentence"].as_str().unwrap();
+        assert!(sentence.starts_with(begins), "{sentence}");
+        let nodes = overview["nodes"].as_array().unwrap();
+        let is_problem = nodes.iter().any(|node| node["problems"][0].is_object());
+        assert_eq!(is_problem, level != "healthy", "{overview:#}");
+    }
+}
+
+#[test]
+fn a_node_that_was_removed_says_so_instead_of_judging_the_others() {
+    let told = [says("continuous"), says("continuous"), silent()];
+    let change = json!({ "layout": { "name": "n0", "is_gone": true } });
+    let overview = overview(asked(["up", "down", "down"]), &told, change);
+    let sentence = overview["verdict"]["sentence"].as_str().unwrap();
+    assert!(sentence.starts_with("n0 was removed from this cluster"), "{sentence}");
+    let nodes = overview["nodes"].as_array().unwrap();
+    assert!(nodes.iter().all(|node| node["problems"] == json!([])), "{overview:#}");
+}
+
+#[test]
+fn a_node_of_an_earlier_release_that_keeps_tombstones_is_named() {
+    let of = |reclaim: Json| -> Told {
+        let mut says = says("continuous")?;
+        says["store"]["reclaim"] = reclaim;
+        Ok(says)
+    };
+    let problems = |told: [Told; 3]| {
+        let overview = overview(asked(["up"; 3]), &told, json!({}));
+        let nodes = overview["nodes"].as_array().unwrap().clone();
+        nodes.iter().map(|node| node["problems"].as_array().unwrap().len()).collect::<Vec<_>>()
+    };
+    assert_eq!(problems([of(true.into()), of(false.into()), of(true.into())]), [0, 1, 0]);
+}
+
+#[test]
+fn most_nodes_cannot_be_slower_than_their_neighbours() {
+    let up = || says("continuous");
+    let told = |slow: usize| {
+        let mut asked = asked(["up"; 3]);
+        (0..slow).for_each(|at| asked["members"][at]["degraded"] = true.into());
+        let overview = overview(asked, &[up(), up(), up()], json!({}));
+        overview["nodes"][0]["problems"][0]["what"].as_str().unwrap().to_owned()
+    };
+    assert!(told(1).contains("slower than its neighbours"), "{}", told(1));
+    assert!(told(2).contains("slower than usual, as most nodes do"), "{}", told(2));
+}
+
+#[test]
+fn every_node_has_a_state_a_colour_and_its_share() {
+    let overview = overview(
+        asked(["up", "down", "up"]),
+        &[says("continuous"), says("continuous"), Err("it answers with status 401".into())],
+        json!({}),
+    );
+    let nodes = overview["nodes"].as_array().unwrap();
+    let words = |key: &str| nodes.iter().map(|node| node[key].as_str()).collect::<Vec<_>>();
+    assert_eq!(words("state"), [Some("up"), Some("cut off"), Some("no answer")]);
+    assert_eq!(words("colour"), [Some("green"), Some("red"), Some("yellow")]);
+    assert_eq!(words("error"), [None, None, Some("it answers with status 401")]);
+    assert!(nodes.iter().all(|node| (node["share"].as_f64().unwrap() - 1.0 / 3.0).abs() < 1e-9));
+    let of_the_silent = nodes[2]["problems"][0]["what"].as_str().unwrap();
+    assert!(of_the_silent.contains("h:2") && of_the_silent.contains("status 401"), "{of_the_silent}");
+}
+
+#[test]
+fn a_node_that_fills_for_a_new_layout_serves_as_it_should() {
+    let with = |filling: u64, refilling: Json, trust: &str| {
+        let told = Ok(json!({
+            "node": { "standing": "unproven", "filling": filling, "trust": trust }, "refilling": refilling,
+        }));
+        State::of(&json!({ "health": "up" }), &told).as_str()
+    };
+    assert_eq!(with(3, json!([]), "continuous"), "filling");
+    assert_eq!(with(0, json!([]), "continuous"), "unproven", "it has just started");
+    assert_eq!(with(3, json!([{ "partition": 1 }]), "continuous"), "unproven", "it lost something besides");
+    assert_eq!(with(3, json!([]), "proving"), "unproven", "it knows nobody yet");
+}
+
+#[test]
+fn a_zone_of_three_may_fail_and_is_then_one_problem() {
+    let layout = layout(30, 3);
+    let without = |down: &[usize]| overview_without(down, &layout, &layout, &layout);
+    assert_eq!(
+        first_line(&without(&[])),
+        "healthy 30 of 30 nodes up; any 1 may fail without failing a request at quorum, and so may a whole zone"
+    );
+    assert_eq!(
+        first_line(&without(&[1, 4])),
+        "degraded 28 of 30 nodes up; every key has at least 2 of 3 homes; requests at quorum go on, but only nodes of zone z1 may still fail"
+    );
+    assert_eq!(without(&[1, 4, 7])["outages"][0]["nodes"], json!(["n1", "n4", "n7"]));
+
+    let mut down: Vec<usize> = (1..30).step_by(3).collect();
+    let overview = without(&down);
+    assert_eq!(
+        first_line(&overview),
+        "degraded zone z1 is down (10 nodes); every key has 2 of 3 homes; requests at quorum go on, but no further node may fail"
+    );
+    let [outage] = &overview["outages"].as_array().unwrap()[..] else { panic!("{overview:#}") };
+    assert_eq!((&outage["zone"], outage["nodes"].as_array().unwrap().len()), (&json!("z1"), 10));
+    for node in overview["nodes"].as_array().unwrap() {
+        let is_down = node["state"] == "down";
+        assert_eq!((node["in_outage"] == true, node["problems"][0].is_object()), (is_down, is_down));
+    }
+
+    down.push(2);
+    let expected = format!(
+        "critical 19 of 30 nodes up; zone z1 is down (10 nodes); no quorum of homes in {} of 256 partitions",
+        layout.slots_of(id(2))
+    );
+    assert!(first_line(&without(&down)).starts_with(&expected), "{}", first_line(&without(&down)));
+}
+
+#[test]
+fn a_cluster_of_one_or_two_zones_does_not_promise_that_a_zone_may_fail() {
+    for zones in [1, 2] {
+        let layout = layout(6, zones);
+        let verdict = first_line(&overview_without(&[], &layout, &layout, &layout));
+        assert_eq!(verdict, "healthy 6 of 6 nodes up; any 1 may fail without failing a request at quorum");
+    }
+}
+
+#[test]
+fn the_verdict_is_critical_exactly_if_a_partition_has_no_quorum_of_homes() {
+    for zones in [1, 2, 3, 6] {
+        let layout = layout(6, zones);
+        for mask in 0..64_usize {
+            let down: Vec<usize> = (0..6).filter(|at| (mask >> at) & 1 == 1).collect();
+            let lacks_quorum = |partition| {
+                down.iter().filter(|&&at| layout.is_home(PartitionId(partition), id(at))).count() >= 2
+            };
+            let verdict = first_line(&overview_without(&down, &layout, &layout, &layout));
+            assert_eq!(verdict.starts_with("critical"), (0..256).any(lacks_quorum), "{down:?}: {verdict}");
+        }
+    }
+}
+
+#[test]
+fn joining_nodes_count_as_homes_only_once_a_node_reads_from_them() {
+    let (before, after) = (layout(3, 3), layout(5, 5));
+    assert_eq!(
+        first_line(&overview_without(&[3, 4], &before, &after, &before)),
+        "degraded 3 of 5 nodes up; every key has 3 of 3 homes; requests at quorum go on, but no further node may fail"
+    );
+    assert!(first_line(&overview_without(&[3, 4], &before, &after, &after)).starts_with("critical"));
+    let verdict = first_line(&overview_without(&[1, 2], &before, &after, &before));
+    assert!(verdict.contains("no quorum of homes in 256 of 256 partitions"), "{verdict}");
+}
+
+#[test]
+fn nodes_that_answer_only_as_peers_keep_their_quorum() {
+    let mut asked = asked(["up"; 3]);
+    (1..3).for_each(|at| asked["members"][at]["connected"] = true.into());
+    let verdict = first_line(&overview(asked, &[says("continuous"), silent(), silent()], json!({})));
+    assert!(verdict.starts_with("degraded 3 of 3 nodes up; no answer over HTTP from 2 of them"), "{verdict}");
+}
