@@ -49,7 +49,6 @@ mod waiting;
 use super::ConnectionPermit;
 use super::memory_limit::{MemoryPermit, Silent};
 use crate::keys::ShardHandle;
-use crate::peers::Delivery;
 use crate::run::Phase;
 use crate::tls::{Begun, HANDSHAKE};
 use bytes::{Bytes, BytesMut};
@@ -86,11 +85,8 @@ pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: Connect
     // subscribers of a channel share them.
     let mut told = 0;
     loop {
-        if !session.may_hear_on(&shard.service) {
+        if connection.confirm_deliveries().await.is_err() || !session.may_hear_on(&shard.service) {
             return connection.end().await;
-        }
-        if !connection.is_sending() {
-            session.deliveries.drain(..).for_each(Delivery::end);
         }
         let before = connection.unread();
         if !session.take_messages(&mut connection.answers) {
@@ -105,6 +101,7 @@ pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: Connect
             }
             let out = &mut connection.answers;
             taken = take_commands(&shard, &mut session, &mut parser, &mut buf, &mut batch, out).await;
+            connection.deliver(&mut session.deliveries);
             room.end();
             if room.is_taken() && wanted(&session, &parser, &buf) <= ARRIVING_SMALL_BYTES {
                 // The large command is done. Its memory is freed together with its room, whether or not the client
@@ -116,7 +113,7 @@ pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: Connect
                 return connection.part().await;
             }
             if connection.send_now().is_err() {
-                break;
+                return connection.end().await;
             }
             if taken == Taken::Some {
                 tokio::task::yield_now().await;
@@ -152,6 +149,7 @@ pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: Connect
             () = subscriber.told(), if session.hears() => continue,
             () = session.is_due(), if waits => {
                 session.try_again(&shard, &mut connection.answers).await;
+                connection.deliver(&mut session.deliveries);
                 taken = Taken::Some;
                 continue;
             }

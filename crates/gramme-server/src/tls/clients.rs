@@ -8,6 +8,7 @@ use super::Tls;
 use crate::doors::caller::plain_address;
 use crate::doors::memory_limit::PATIENCE;
 use crate::settings::ClientTls;
+use futures_util::FutureExt;
 use gramme_wire::hello::OWN_AUTHORITY;
 use rustls::server::{Acceptor, ClientHello};
 use std::io::{self, IoSlice};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
@@ -94,6 +95,18 @@ impl ClientStream {
     /// Returns the address at which the client has reached this node.
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket().local_addr().map(plain_address)
+    }
+
+    /// Whether the client has closed the connection, or at least its sending half.
+    pub(crate) fn has_hung_up(&self) -> bool {
+        let ready = self.socket().ready(Interest::READABLE).now_or_never();
+        ready.is_some_and(|ready| ready.map_or(true, |ready| ready.is_read_closed()))
+    }
+
+    /// Resolves when the connection has failed, as it does when data reaches a socket that the client has closed.
+    pub(crate) async fn reset(&self) {
+        // An error means the same.
+        let _ = self.socket().ready(Interest::ERROR).await;
     }
 
     /// Ends a connection properly. A client that uses TLS takes a connection that only breaks off for an attack.

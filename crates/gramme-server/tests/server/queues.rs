@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
 use crate::wire::Redis;
 use std::collections::BTreeSet;
+use std::net::{Shutdown, TcpStream};
 
 #[test]
 fn a_client_waits_until_there_is_an_item() {
@@ -114,4 +115,30 @@ fn jobs_that_their_worker_has_not_read_come_back() {
     drop(worker);
     assert_eq!(pushes.ask("BLPOP jobs 0"), format!("[jobs {job}]"));
     transcript(&mut pushes, &[("LLEN jobs", &format!(":{}", jobs - 1))]);
+}
+
+/// Three workers ask for a job and close their connections at once. Only the last one is gone before it has read the answer.
+#[test]
+fn only_the_job_of_a_worker_that_is_gone_comes_back() {
+    let cluster = Cluster::start(&THREE);
+    cluster.wait_met(&[0, 1, 2]);
+    let mut pushes = Redis::connect(cluster.resp(0));
+    pushes.ask("RPUSH jobs quit half-closed gone");
+    let mut quits = Redis::connect(cluster.resp(1));
+    quits.send(b"BLPOP jobs 0\r\nQUIT\r\n");
+    assert_eq!(quits.hear(), "[jobs quit]");
+
+    let socket = TcpStream::connect(cluster.resp(1)).unwrap();
+    let mut half_closed = Redis::over(&socket);
+    half_closed.send(b"BLPOP jobs 0\r\n");
+    socket.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(half_closed.hear(), "[jobs half-closed]");
+
+    // Corked, so that the command and the end of the connection arrive in one packet.
+    let gone = TcpStream::connect(cluster.resp(1)).unwrap();
+    socket2::SockRef::from(&gone).set_tcp_cork(true).unwrap();
+    Redis::over(gone).send(b"BLPOP jobs 0\r\n");
+    while pushes.ask("LLEN jobs") != ":0" {}
+    assert_eq!(pushes.ask("BLPOP jobs 20"), "[jobs gone]");
+    transcript(&mut pushes, &[("LLEN jobs", ":0")]);
 }

@@ -2,11 +2,12 @@
 //! before it reads the first answer.
 
 use crate::emptied;
+use crate::peers::Delivery;
 use crate::sending::write_all;
 use crate::tls::ClientStream;
 use bytes::{Buf, BufMut, BytesMut};
 use futures_util::FutureExt;
-use gramme_core::limits::{DROPPED_BYTES_MAX, SILENT_WANTED_MS};
+use gramme_core::limits::{DELIVERY_MS, DROPPED_BYTES_MAX, SILENT_WANTED_MS};
 use gramme_wire::Outgoing;
 use std::future::poll_fn;
 use std::io;
@@ -22,6 +23,19 @@ pub(super) struct Connection {
     pub(super) answers: Outgoing,
     /// Whether the socket has not taken everything. A secured connection may keep a part back until it is flushed.
     is_sending: bool,
+    /// The deliveries of popped elements that are among the answers. If they are dropped, the elements are put back.
+    deliveries: Vec<Delivery>,
+    reader: Reader,
+}
+
+/// What this node knows of the client's side when it sends popped elements.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    Connected,
+    /// The client has hung up. If it is gone, its machine resets the connection when the answers arrive.
+    MaybeGone,
+    /// The client has closed only its sending half, and still reads.
+    HalfClosed,
 }
 
 pub(super) enum Moved {
@@ -33,7 +47,38 @@ pub(super) enum Moved {
 
 impl Connection {
     pub(super) fn new(socket: ClientStream) -> Connection {
-        Connection { socket, answers: Outgoing::new(), is_sending: false }
+        Connection {
+            socket,
+            answers: Outgoing::new(),
+            is_sending: false,
+            deliveries: Vec::new(),
+            reader: Reader::Connected,
+        }
+    }
+
+    /// Takes the deliveries of the answers that are about to be sent.
+    pub(super) fn deliver(&mut self, deliveries: &mut Vec<Delivery>) {
+        if !deliveries.is_empty() && self.reader == Reader::Connected && self.socket.has_hung_up() {
+            self.reader = Reader::MaybeGone;
+        }
+        self.deliveries.append(deliveries);
+    }
+
+    /// Ends the deliveries once all answers have left. Fails if the client was gone before that.
+    ///
+    /// A reset from a client that was still connected proves nothing: Jedis resets every connection that it closes.
+    pub(super) async fn confirm_deliveries(&mut self) -> io::Result<()> {
+        if self.deliveries.is_empty() || self.is_sending() {
+            return Ok(());
+        }
+        if self.reader == Reader::MaybeGone {
+            if timeout(RESET_WAIT, self.socket.reset()).await.is_ok() {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
+            self.reader = Reader::HalfClosed;
+        }
+        self.deliveries.drain(..).for_each(Delivery::end);
+        Ok(())
     }
 
     /// Returns how many bytes of answers the client has not taken yet.
@@ -93,7 +138,7 @@ impl Connection {
     pub(super) async fn part(mut self) {
         let mut unheard = BytesMut::with_capacity(DROPPED_AT_ONCE);
         let (mut dropped, mut has_ended, mut has_told) = (0, false, false);
-        while dropped < DROPPED_BYTES_MAX {
+        while dropped < DROPPED_BYTES_MAX && self.confirm_deliveries().await.is_ok() {
             if !self.is_sending() && !has_told {
                 has_told = true;
                 // Ignores an error: the client may have disconnected. The next step notices it.
@@ -122,4 +167,6 @@ async fn send(socket: &mut ClientStream, answers: &mut Outgoing) -> io::Result<(
 
 /// How long a client may neither read nor write before a connection that ends is closed.
 const FAREWELL: Duration = Duration::from_millis(SILENT_WANTED_MS);
+/// How long the reset of a client that is gone may take to arrive. A delivery must still end in time afterwards.
+const RESET_WAIT: Duration = Duration::from_millis(DELIVERY_MS / 6);
 const DROPPED_AT_ONCE: usize = 64 << 10;
