@@ -315,6 +315,9 @@ fn check_path(text: &str) -> Result<(), String> {
     if text.starts_with('~') || text.split('/').any(|part| part.starts_with('$')) {
         return Err(format!("is {text:?}, and settings know neither ~ nor variables: write the whole path"));
     }
+    if text.contains("://") {
+        return Err("is a URL: write the path of a local file or directory".into());
+    }
     Ok(())
 }
 

@@ -102,6 +102,11 @@ fn every_slip_is_one_sentence_that_says_where_and_what_to_do() {
             "node.toml line 4: listen.http is \"http://127.0.0.1:7400/\": write host:port alone, such as \"127.0.0.1:7400\"",
         ),
         (
+            "[storage]\ndata_dir = \"s3://shop/data\"",
+            &[],
+            "node.toml line 4: storage.data_dir is a URL: write the path of a local file or directory",
+        ),
+        (
             "[storage]\ndata_dir = \"~/data\"",
             &[],
             "node.toml line 4: storage.data_dir is \"~/data\", and settings know neither ~ nor variables: write the whole path",
