@@ -45,6 +45,7 @@ mod buckets;
 mod builder;
 mod client;
 mod error;
+mod exact;
 mod exchange;
 mod follow;
 mod learn;

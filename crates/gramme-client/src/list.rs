@@ -7,17 +7,19 @@
 
 use crate::answer::{Opened, root_cause};
 use crate::error::{Error, Kind};
+use crate::exact::{EXACT, LARGE_READ_MS, refuses_exact};
 use crate::exchange::Exchange;
 use crate::problem::Problem;
 use crate::request::{Ask, bucket_path, encoded};
 use crate::value::{ContextToken, Sibling, key_in, sibling};
 use bytes::{Buf, Bytes, BytesMut};
 use gramme_core::Outcome;
-use gramme_core::limits::{ENTRY_BYTES_MAX, REQUEST_MS};
+use gramme_core::limits::{ENTRY_BYTES_MAX, REQUEST_MS, REQUEST_MS_MAX};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Method, StatusCode};
 use serde_json::Value as Json;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -59,6 +61,8 @@ pub struct List {
     broken: Vec<String>,
     resumed: u64,
     finished: bool,
+    /// Whether the list asks for the exact form, at nodes that know it.
+    exact: bool,
 }
 
 struct Stream {
@@ -90,7 +94,12 @@ impl List {
             broken: Vec::new(),
             resumed: 0,
             finished: false,
+            exact: false,
         })
+    }
+
+    pub(crate) fn exact(self) -> List {
+        List { exact: true, ..self }
     }
 
     /// Returns how often the stream broke and continued at another node.
@@ -101,14 +110,15 @@ impl List {
     /// Returns the next key, or `None` after the last. After an error the list is over; [`Listing::after`] can continue
     /// it.
     pub async fn next(&mut self) -> Result<Option<Entry>, Error> {
+        let silence = if self.exact { Duration::from_millis(LARGE_READ_MS) } else { SILENCE_MAX };
         while !self.finished {
             let mut stream = match self.stream.take() {
                 Some(stream) => stream,
                 None => self.open().await?,
             };
-            match stream.line().await {
+            match stream.line(silence).await {
                 Line::Whole(line) if line.is_empty() => self.stream = Some(stream),
-                Line::Whole(line) => match read_line(&stream.node, line)? {
+                Line::Whole(line) => match read_line(&stream.node, line, !self.exact)? {
                     Ok(entry) => {
                         self.after = Some(entry.key.clone());
                         self.barren = 0;
@@ -131,17 +141,28 @@ impl List {
         if let Some(after) = &self.after {
             path.push_str(&format!("&after={}", encoded(after)));
         }
-        let ask = Ask::new(Method::GET, path);
+        let plain = Ask::new(Method::GET, path);
+        let mut exact =
+            plain.clone().header(EXACT, "1")?.consistency(Some(&format!("timeout={LARGE_READ_MS}ms")))?;
+        // The first page may have a large collection, which the node fetches before it answers.
+        exact.granted = Some(Duration::from_millis(REQUEST_MS_MAX));
         loop {
             let order = self.exchange.nodes().order(Instant::now(), &[]);
-            for node in order {
-                match self.exchange.open(&node, &ask).await {
+            let first = if self.exact { &exact } else { &plain };
+            let mut attempts: VecDeque<(String, &Ask)> =
+                order.into_iter().map(|node| (node, first)).collect();
+            while let Some((node, ask)) = attempts.pop_front() {
+                match self.exchange.open(&node, ask).await {
                     Err(why) => self.broken.push(format!("{node}: {why}")),
                     Ok(opened) if opened.status.is_success() => {
                         return Ok(Stream { node, body: opened.body, unread: BytesMut::new(), searched: 0 });
                     }
                     Ok(opened) => {
                         let problem = problem_of(opened).await;
+                        if ask.headers.contains_key(EXACT) && refuses_exact(&problem.detail) {
+                            attempts.push_back((node, &plain));
+                            continue;
+                        }
                         if !problem.retryable {
                             return Err(self.end(Kind::Refused, problem.detail));
                         }
@@ -177,7 +198,7 @@ impl List {
 
 impl Stream {
     /// Reads the next line, without its line break.
-    async fn line(&mut self) -> Line {
+    async fn line(&mut self, silence: Duration) -> Line {
         loop {
             if let Some(at) = self.unread[self.searched..].iter().position(|&byte| byte == b'\n') {
                 let line = self.unread.split_to(self.searched + at).freeze();
@@ -189,8 +210,8 @@ impl Stream {
             if self.unread.len() > ENTRY_BYTES_MAX {
                 return Line::Broken(format!("a line of the list is longer than {ENTRY_BYTES_MAX} bytes"));
             }
-            match timeout(SILENCE_MAX, self.body.frame()).await {
-                Err(_) => return Line::Broken(format!("silent for {} ms", SILENCE_MAX.as_millis())),
+            match timeout(silence, self.body.frame()).await {
+                Err(_) => return Line::Broken(format!("silent for {} ms", silence.as_millis())),
                 Ok(Some(Err(error))) => {
                     return Line::Broken(format!("the connection broke: {}", root_cause(&error)));
                 }
@@ -207,13 +228,19 @@ impl Stream {
 }
 
 /// Reads a line, which is a key, or the problem that ends the stream.
-fn read_line(node: &str, line: Bytes) -> Result<Result<Entry, Problem>, Error> {
+fn read_line(node: &str, line: Bytes, with_values: bool) -> Result<Result<Entry, Problem>, Error> {
     let json: Json = serde_json::from_slice(&line).map_err(|e| Error::not_understood(node, e))?;
     if let Some(problem) = json.get("problem") {
         return Ok(Err(Problem::read(StatusCode::SERVICE_UNAVAILABLE, problem)));
     }
     let entry = || {
-        let values = json["values"].as_array().into_iter().flatten().map(sibling).collect::<Option<_>>()?;
+        let values = json["values"]
+            .as_array()
+            .filter(|_| with_values)
+            .into_iter()
+            .flatten()
+            .map(sibling)
+            .collect::<Option<_>>()?;
         Some(Entry {
             key: key_in(&json)?,
             siblings: json["siblings"].as_u64()?,

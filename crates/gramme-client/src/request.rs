@@ -218,7 +218,7 @@ impl Ask {
         self
     }
 
-    fn consistency(mut self, consistency: Option<&str>) -> Result<Ask, Error> {
+    pub(crate) fn consistency(mut self, consistency: Option<&str>) -> Result<Ask, Error> {
         if let Some(text) = consistency {
             self.granted = timeout_in(text);
             self = self.header(CONSISTENCY, text)?;

@@ -32,7 +32,7 @@ mod turn;
 
 pub(crate) use arrivals::Arrivals;
 pub(crate) use busy::BusyKeys;
-pub(crate) use call::{ShardHandle, get, put};
+pub(crate) use call::{ShardHandle, expiring_at, get, put};
 pub(crate) use client::{KeyClient, needs_numbers};
 pub(crate) use commit::{Refusal, TOGETHER, commit, commit_one};
 pub(crate) use current::{Current, Expiry, unchanged, written_at};
@@ -41,6 +41,6 @@ pub(crate) use delivery::put_back_for_ever;
 #[cfg(test)]
 pub(crate) use draft::written_by;
 pub(crate) use draft::{Command, Draft, Found, Looks};
-pub(crate) use members::{ReliesOn, as_json};
+pub(crate) use members::ReliesOn;
 pub(crate) use pages::Listing;
 pub(crate) use turn::Turn;

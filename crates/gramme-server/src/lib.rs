@@ -19,6 +19,7 @@ mod damaged;
 mod doors;
 mod emptied;
 pub mod escapes;
+pub mod exact;
 pub mod figures;
 mod files;
 mod health;

@@ -13,6 +13,7 @@ mod changes;
 mod cluster;
 mod conditions;
 mod copies;
+mod exact;
 mod fields;
 mod head;
 mod input;

@@ -4,6 +4,7 @@ use crate::metrics::ShardMetrics;
 use crate::peers::Relay;
 use crate::random::Random;
 use crate::service::{Service, failure_of};
+use gramme_core::gossip::level::NUMBERS_FROM;
 use gramme_node::Node;
 use gramme_node::request::{Call, Get, Got, Request, Response};
 use gramme_wire::{Done, Failure, Put};
@@ -55,6 +56,14 @@ pub(crate) async fn get(route: &impl Route, timeout_ms: u64, get: Get) -> Result
         }
         other => Err(failure_of(other)),
     }
+}
+
+/// Makes the value of a write expire at this time, or never. Older releases take only a time to live, and count it from
+/// the moment of the write, which is a few milliseconds later.
+pub(crate) fn expiring_at(service: &Service, put: Put, expires_ms: Option<u64>) -> Put {
+    let ttl_ms = expires_ms.map_or(0, |at| at.saturating_sub(service.cluster.time_ms()).max(1));
+    let expires_ms = expires_ms.filter(|_| service.cluster.users.level() >= NUMBERS_FROM);
+    Put { ttl_ms: Some(ttl_ms), expires_ms: expires_ms.map(|at| at.max(1)), ..put }
 }
 
 /// Writes or deletes a key.

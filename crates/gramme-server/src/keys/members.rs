@@ -1,11 +1,9 @@
 //! What commands do with hashes and sets.
 
 use super::draft::{Change, Draft, Expires, Over, new_sibling};
-use bytes::Bytes;
-use gramme_core::collection::{self, Edit, Edits, Elements, Kind, Unchanged, elements_of, entries};
+use gramme_core::collection::{self, Edit, Edits, Elements, Kind, Unchanged, elements_of};
 use gramme_core::record::Content;
-use gramme_core::{Dot, Record, Stamp};
-use serde_json::{Value, json};
+use gramme_core::{Dot, Stamp};
 use std::sync::Arc;
 
 /// What a command's changes of a collection depend on. It runs again if somebody else changes that meanwhile.
@@ -81,32 +79,4 @@ impl Draft<'_> {
         self.change_members(at, sibling, by_bucket, over, (edits, expires));
         Ok(())
     }
-}
-
-/// Gives readers who know no collections a JSON text: a hash as an object, a sorted set as an object of its scores, sets and lists
-/// as lists, and a stream as a list of ids with fields and values. Bytes that are no UTF-8 become signs that say so.
-pub(crate) fn as_json(record: &mut Record) {
-    let word = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    collection::tell(record, |elements| {
-        let whole: Value = match elements.kind() {
-            Kind::Hash => {
-                Value::Object(elements.iter().map(|(name, text)| (word(name), word(&text).into())).collect())
-            }
-            Kind::Sorted => {
-                let ranked = (0..elements.len()).filter_map(|rank| elements.ranked(rank));
-                Value::Object(ranked.map(|(score, name)| (word(name), score.into())).collect())
-            }
-            Kind::Set => elements.names().map(|name| word(name)).collect(),
-            Kind::List => elements.iter().map(|(_, item)| word(&item)).collect(),
-            Kind::Stream => {
-                let entry = |(name, value): (&Bytes, Bytes)| {
-                    let fields = entries::fields_of(&value).unwrap_or_default();
-                    let fields: Vec<String> = fields.iter().map(|field| word(field)).collect();
-                    entries::Id::of(name).map(|id| json!([id.to_string(), fields]))
-                };
-                elements.iter().filter_map(entry).collect()
-            }
-        };
-        whole.to_string().into()
-    });
 }

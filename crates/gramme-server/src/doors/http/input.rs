@@ -332,10 +332,11 @@ pub(super) fn text_of<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&
 
 /// The query parameter that names a key.
 const KEY: &str = "key";
-const HEADERS: [&str; 7] = [
+const HEADERS: [&str; 8] = [
     "gramme-buffered",
     "gramme-consistency",
     "gramme-context",
+    super::exact::HEADER,
     "gramme-explain",
     "gramme-min",
     "gramme-retry",

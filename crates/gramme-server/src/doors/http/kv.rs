@@ -3,6 +3,7 @@
 use super::admit::admit;
 use super::attributes;
 use super::conditions::{Conditions, Looks};
+use super::exact::{self, ExactSibling};
 use super::input::{self, Consistency};
 use super::output::{self, Form};
 use super::problem::Problem;
@@ -32,7 +33,7 @@ pub(super) async fn get(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     let key = input::key_of(&parts.uri, PREFIX)?;
-    let form = Form::of(&parts.headers);
+    let form = if exact::is_requested(&parts.headers)? { Form::Exact } else { Form::of(&parts.headers) };
     let consistency = input::consistency(&service, &parts.headers)?;
     let min = input::context(&service, &parts.headers, "gramme-min", &key)?;
     let explain = input::flag(&parts.headers, "gramme-explain")?;
@@ -66,6 +67,9 @@ pub(super) async fn put(
 ) -> Result<Response<Body>, Problem> {
     let (parts, body) = request.into_parts();
     let write = Write::of(&service, &parts)?;
+    if exact::is_requested(&parts.headers)? {
+        return Box::pin(exact::put(&service, write, &parts.headers, body)).await;
+    }
     let content_type = input::content_type(&parts.headers)?;
     let meta = attributes::read(&parts.headers)?;
     let ttl_ms = input::ttl_ms(&parts.headers)?;
@@ -132,8 +136,8 @@ pub(super) async fn add(
 /// The parts that all writes have in common.
 pub(super) struct Write {
     pub(super) key: Key,
-    consistency: Consistency,
-    context: Option<Context>,
+    pub(super) consistency: Consistency,
+    pub(super) context: Option<Context>,
     request: RequestId,
     retry: bool,
     buffered: Option<bool>,
@@ -277,7 +281,7 @@ fn written(service: &Service, write: &Write, done: &Done) -> Response<Body> {
 fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMap) -> Response<Body> {
     let now_ms = got.now_ms;
     let kind = got.record.values(now_ms).find_map(elements_of).map(|elements| elements.kind());
-    keys::as_json(&mut got.record);
+    let warning = if form == Form::Exact { None } else { exact::replace_with_view(&mut got.record) };
     let view = got.record.view(got.mode, now_ms);
     let values = output::shown(&got.record, got.mode, now_ms);
     // If the key was never written, there is no context to give back.
@@ -295,6 +299,7 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
         _ => Conditions::default(),
     };
     let looks = Looks::of(&got.record, now_ms);
+    let plain_json = |sibling| output::sibling_json(sibling, now_ms);
     let mut response = match (form, &values[..]) {
         _ if !conditions.matches(looks) => Problem::refused(
             StatusCode::PRECONDITION_FAILED,
@@ -307,7 +312,13 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        (Form::Json, _) => output::json_form(&got.record, context.clone(), now_ms, status),
+        (Form::Json, _) => output::json_form(&got.record, context.clone(), plain_json, status),
+        (Form::Exact, _) => output::json_form(
+            &got.record,
+            context.clone(),
+            |sibling| ExactSibling::new(sibling, now_ms),
+            status,
+        ),
         (_, []) => {
             let deleted = if view == View::Missing {
                 "nothing is stored under this key"
@@ -323,7 +334,7 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
             }
             response
         }
-        (Form::Plain, _) => output::json_form(&got.record, context.clone(), now_ms, status),
+        (Form::Plain, _) => output::json_form(&got.record, context.clone(), plain_json, status),
         (Form::Multipart, values) => output::multipart(values, now_ms, status),
     };
     let answered = match values.len() {
@@ -341,6 +352,9 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
     }
     if let Some(kind) = kind {
         output::put(headers, "gramme-type", kind.name());
+    }
+    if let Some(warning) = warning {
+        output::put(headers, "gramme-warning", warning);
     }
     browsers::disarm(headers);
     output::put(headers, "vary", "accept");

@@ -11,6 +11,7 @@ use bytes::{BufMut, BytesMut};
 use gramme_core::bucket::Mode;
 use gramme_core::{Key, Record, Sibling, View};
 use gramme_wire::Acks;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The media type of the JSON form.
@@ -22,6 +23,8 @@ pub(super) enum Form {
     /// A single value as the body; several values as JSON.
     Plain,
     Json,
+    /// JSON with each value in the exact form.
+    Exact,
     /// A single value as the body; several values as parts of one body.
     Multipart,
 }
@@ -83,15 +86,19 @@ fn put_facts(headers: &mut HeaderMap, sibling: &Sibling) {
     attributes::write(headers, &sibling.meta);
 }
 
-pub(super) fn json_form(
-    record: &Record,
+/// Returns all siblings of a record as JSON, each in the form that `to_json` gives it.
+pub(super) fn json_form<'r, T: Serialize>(
+    record: &'r Record,
     context: Option<String>,
-    now_ms: u64,
+    to_json: impl Fn(&'r Sibling) -> T,
     status: StatusCode,
 ) -> Response<Body> {
-    let siblings: Vec<Value> =
-        record.siblings().iter().map(|sibling| sibling_json(sibling, now_ms)).collect();
-    let form = json!({ "context": context, "siblings": siblings });
+    #[derive(Serialize)]
+    struct Siblings<T> {
+        context: Option<String>,
+        siblings: Vec<T>,
+    }
+    let form = Siblings { context, siblings: record.siblings().iter().map(to_json).collect() };
     let mut text = serde_json::to_vec_pretty(&form).unwrap_or_default();
     text.push(b'\n');
     let mut response = Response::new(Body::from(text));
@@ -100,12 +107,16 @@ pub(super) fn json_form(
     response
 }
 
-/// Returns one sibling as JSON. Its value is `text` if it is UTF-8, or else `base64`.
+/// Returns one sibling as JSON. Its value is `text` if it is UTF-8, or else `base64`. A content type or metadata
+/// that JSON text cannot hold is also given in base64.
 pub(super) fn sibling_json(sibling: &Sibling, now_ms: u64) -> Value {
     let mut object = json!({ "id": sibling.dot.to_string() });
-    let value = sibling.live_value(now_ms);
-    if let Some(value) = value {
+    let is_text = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
+    if let Some(value) = sibling.live_value(now_ms) {
         object["content_type"] = String::from_utf8_lossy(&sibling.content_type).into();
+        if !is_text(&sibling.content_type) {
+            object["content_type_base64"] = STANDARD.encode(&sibling.content_type).into();
+        }
         match std::str::from_utf8(value) {
             Ok(text) => object["text"] = text.into(),
             Err(_) => object["base64"] = STANDARD.encode(value).into(),
@@ -114,13 +125,19 @@ pub(super) fn sibling_json(sibling: &Sibling, now_ms: u64) -> Value {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let meta: serde_json::Map<_, _> =
         sibling.meta.iter().map(|(name, value)| (text(name), text(value).into())).collect();
+    let has_repeated_names = meta.len() < sibling.meta.len();
     object["meta"] = meta.into();
+    if has_repeated_names || !sibling.meta.iter().all(|(name, value)| is_text(name) && is_text(value)) {
+        let pairs =
+            sibling.meta.iter().map(|(name, value)| json!([STANDARD.encode(name), STANDARD.encode(value)]));
+        object["meta_base64"] = pairs.collect();
+    }
     object["time"] = written_at(sibling).into();
     if let Some(at) = sibling.expires_ms() {
         object["expires"] = time::iso(at).into();
     }
     object["node"] = sibling.author.to_string().into();
-    object["deleted"] = value.is_none().into();
+    object["deleted"] = (!sibling.is_live(now_ms)).into();
     object
 }
 

@@ -162,7 +162,7 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<Give
     record.show(now_ms);
     let values = shown(&record, service.settings_of(row.key.bucket()).await?.mode, now_ms);
     for (number, sibling) in values.iter().enumerate() {
-        let mut put = put_of(&row.key, sibling, now_ms, run);
+        let mut put = put_of(service, &row.key, sibling, run);
         // The first value is written only if the key has none. The others are added as siblings.
         if number == 0 {
             put.expect = Some(Expect::Absent);
@@ -202,7 +202,7 @@ async fn write_over(service: &Service, row: &Row, run: RequestId, writes: bool) 
     let get = Get { r: Some(Level::Quorum), ..Get::new(row.key.clone()) };
     let mut context = keys::get(service, time_for(row), get).await?.context;
     for sibling in then {
-        let put = Put { context: Some(context), ..put_of(&row.key, sibling, now_ms, run) };
+        let put = Put { context: Some(context), ..put_of(service, &row.key, sibling, run) };
         keys::put(service, time_for(row), put).await?;
         context = Context::blind();
     }
@@ -226,7 +226,7 @@ async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<Given, P
     let dot = record.siblings().last().map_or(Dot::default(), |last| last.dot);
     let request = RequestId(run.0 ^ u128::from(dot.n));
     let put = match then.last() {
-        Some(sibling) => Put { request, ..put_of(key, sibling, got.now_ms, run) },
+        Some(sibling) => Put { request, ..put_of(service, key, sibling, run) },
         None => Put::new(key.clone(), Content::Tombstone, request),
     };
     match keys::put(service, time_for(row), Put { expect: Some(keys::unchanged(&got)), retry: true, ..put })
@@ -245,8 +245,8 @@ fn are_same(one: &[&Sibling], other: &[&Sibling], end_ms: u64) -> bool {
     one.len() == other.len() && one.iter().all(|one| other.iter().any(|other| is_same(one, other, end_ms)))
 }
 
-/// A value that was restored expires a little later than the original, because of the time that the write took. `end_ms` says how
-/// much that may be. A collection that was restored has the same elements, written anew.
+/// A value that an older release has restored expires a little later than the original, because of the time that the write took.
+/// `end_ms` says how much that may be. A collection that was restored has the same elements, written anew.
 fn is_same(one: &Sibling, other: &Sibling, end_ms: u64) -> bool {
     let ends_alike = match (one.expires_ms(), other.expires_ms()) {
         (Some(one), Some(other)) => one.abs_diff(other) < end_ms,
@@ -261,20 +261,19 @@ fn is_same(one: &Sibling, other: &Sibling, end_ms: u64) -> bool {
     ends_alike && has_same_content && (&one.content_type, &one.meta) == (&other.content_type, &other.meta)
 }
 
-fn put_of(key: &Key, sibling: &Sibling, now_ms: u64, run: RequestId) -> Put {
+fn put_of(service: &Service, key: &Key, sibling: &Sibling, run: RequestId) -> Put {
     let request = request_of(sibling.dot, run);
-    let ttl_ms = Some(sibling.expires_ms().map_or(0, |at| at.saturating_sub(now_ms).max(1)));
-    if let Some(edits) = collection::whole(sibling) {
-        let content = Content::Value(Bytes::new());
-        return Put { ttl_ms, retry: true, edits: Some(edits), ..Put::new(key.clone(), content, request) };
-    }
-    Put {
-        content_type: sibling.content_type.clone(),
-        meta: sibling.meta.clone(),
-        ttl_ms,
-        retry: true,
-        ..Put::new(key.clone(), sibling.content.clone(), request)
-    }
+    let put = match collection::whole(sibling) {
+        Some(edits) => {
+            Put { edits: Some(edits), ..Put::new(key.clone(), Content::Value(Bytes::new()), request) }
+        }
+        None => Put {
+            content_type: sibling.content_type.clone(),
+            meta: sibling.meta.clone(),
+            ..Put::new(key.clone(), sibling.content.clone(), request)
+        },
+    };
+    keys::expiring_at(service, Put { retry: true, ..put }, sibling.expires_ms())
 }
 
 /// The record of a key, as readers see it.

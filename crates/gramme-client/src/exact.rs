@@ -1,0 +1,68 @@
+//! Reads and writes values in the exact form of docs/format/entries.md, which keeps the type, bytes, metadata and
+//! expiry of every value.
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::list::{List, Listing};
+use crate::problem::refusal;
+use crate::request::{Ask, Read, Write};
+use crate::value::{Via, Written, context_of, text};
+use bytes::Bytes;
+use gramme_core::Outcome;
+use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
+use hyper::header::HeaderName;
+use hyper::{Method, StatusCode};
+
+impl Client {
+    /// Lists the keys of a bucket with their values in the exact form. The values are only in [`crate::Entry::line`].
+    /// If no node within reach knows that form, the lines are those of [`Client::list`], whose values have no `type`.
+    pub fn list_exact(&self, bucket: &str, listing: Listing) -> Result<List, Error> {
+        Ok(self.list(bucket, Listing { values: true, ..listing })?.exact())
+    }
+
+    /// Writes a value that is given in the exact form. `write` must have no time to live, since the value has its own.
+    /// Returns `None`, and has written nothing, if the node runs a release that does not know that form.
+    pub async fn put_exact(
+        &self,
+        bucket: &str,
+        key: impl AsRef<[u8]>,
+        json: Bytes,
+        write: &Write,
+    ) -> Result<Option<Written>, Error> {
+        let timeout_ms = (REQUEST_MS + json.len() as u64 / ELEMENT_BYTES_PER_MS).min(REQUEST_MS_MAX);
+        let consistency = write.consistency.clone().or_else(|| Some(format!("timeout={timeout_ms}ms")));
+        let write = Write { consistency, ..write.clone() };
+        let ask = Ask::write(Method::PUT, bucket, key.as_ref(), &write, json)?.header(EXACT, "1")?;
+        match self.write(ask).await {
+            Ok(answer) => Ok(Some(Written { context: context_of(&answer)?, via: Via::of(&answer) })),
+            Err(error) if error.outcome == Outcome::NotApplied && refuses_exact(&error.detail) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns `hash`, `set`, `zset`, `list` or `stream` if the key holds a collection, which reads show as JSON.
+    pub async fn collection_type(
+        &self,
+        bucket: &str,
+        key: impl AsRef<[u8]>,
+    ) -> Result<Option<String>, Error> {
+        let read = Read { consistency: Some(format!("timeout={LARGE_READ_MS}ms")), ..Read::default() };
+        let answer = self.read(Ask::read(Method::HEAD, bucket, key.as_ref(), &read)?).await?;
+        match answer.status {
+            StatusCode::OK | StatusCode::CONFLICT | StatusCode::NOT_FOUND => Ok(text(&answer.headers, TYPE)),
+            _ => Err(refusal(&answer).of_read()),
+        }
+    }
+}
+
+/// Whether a refusal comes from a release that does not know the exact form. All releases word it alike.
+pub(crate) fn refuses_exact(detail: &str) -> bool {
+    detail.starts_with("unknown header \"gramme-exact\"")
+}
+
+pub(crate) const EXACT: HeaderName = HeaderName::from_static("gramme-exact");
+const TYPE: HeaderName = HeaderName::from_static("gramme-type");
+/// How long a node may take to read a large collection.
+pub(crate) const LARGE_READ_MS: u64 = 10 * REQUEST_MS;
+/// How fast a slow cluster stores a collection of small elements.
+const ELEMENT_BYTES_PER_MS: u64 = 128;

@@ -1,0 +1,156 @@
+//! Reads the elements of a collection from JSON. It builds no JSON tree and stops at the element limit, so the memory
+//! that a request takes is in proportion to its size.
+
+use super::from_base64;
+use bytes::Bytes;
+use gramme_core::codec::Writer;
+use gramme_core::collection::entries::{self, Id};
+use gramme_core::collection::{Edit, Kind, To, items};
+use gramme_core::limits::COLLECTION_ELEMENTS_MAX;
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+use std::fmt;
+use std::marker::PhantomData;
+
+pub(super) struct Reader {
+    pub(super) kind: Kind,
+    pub(super) is_base64: bool,
+    pub(super) list_suffix: u64,
+}
+
+impl Reader {
+    /// Returns one edit for each element.
+    pub(super) fn edits(&self, json: &RawValue, last_id: Option<&str>) -> Result<Vec<Edit>, String> {
+        let mut edits = Vec::new();
+        let mut add = |name: Bytes, value: Bytes| {
+            if edits.len() == COLLECTION_ELEMENTS_MAX {
+                return Err(format!("a collection may have {COLLECTION_ELEMENTS_MAX} elements"));
+            }
+            edits.push(Edit { name, to: To::Value(value) });
+            Ok(())
+        };
+        match self.kind {
+            Kind::Hash => each_member(json, |field, value| add(self.bytes(field)?, self.bytes(value)?))?,
+            Kind::Sorted => each_member(json, |member, score| add(self.bytes(member)?, score_text(score)?))?,
+            Kind::Set => each_item(json, |member| add(self.bytes(member)?, Bytes::new()))?,
+            Kind::List => {
+                let mut last: Option<Bytes> = None;
+                each_item(json, |item| {
+                    let name = items::after(last.as_deref(), self.list_suffix);
+                    add(last.insert(name).clone(), self.bytes(item)?)
+                })?;
+            }
+            Kind::Stream => self.stream(json, last_id, add)?,
+        }
+        if edits.is_empty() { Err("only a stream may be empty".to_owned()) } else { Ok(edits) }
+    }
+
+    fn stream(
+        &self,
+        json: &RawValue,
+        last_id: Option<&str>,
+        mut add: impl FnMut(Bytes, Bytes) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let mut newest = None;
+        each_item(json, |(id, fields): (String, &RawValue)| {
+            let id = stream_id(&id)?;
+            if id <= newest.unwrap_or_default() {
+                return Err(format!("the id {id} is not greater than the one before"));
+            }
+            newest = Some(id);
+            add(id.name(), self.stream_fields(fields)?)
+        })?;
+        let last_id = last_id.map(stream_id).transpose()?.or(newest).unwrap_or_default();
+        match newest {
+            Some(newest) if last_id < newest => Err(format!("last_id is below the id {newest}")),
+            Some(newest) if last_id == newest => Ok(()),
+            _ => add(entries::LAST, last_id.name()),
+        }
+    }
+
+    /// Returns what [`entries::value_of`] makes of the fields, without keeping them all in a list.
+    fn stream_fields(&self, json: &RawValue) -> Result<Bytes, String> {
+        let (mut value, mut count) = (Writer::new(), 0_u64);
+        each_item(json, |field| {
+            value.slice(&self.bytes(field)?);
+            count += 1;
+            Ok(())
+        })?;
+        if count == 0 || !count.is_multiple_of(2) {
+            return Err("an entry needs pairs of a field and a value".to_owned());
+        }
+        Ok(value.into_bytes())
+    }
+
+    fn bytes(&self, text: String) -> Result<Bytes, String> {
+        if self.is_base64 { from_base64(&text) } else { Ok(text.into()) }
+    }
+}
+
+/// Returns a score as a sorted set stores it. It parses the digits itself, since serde_json may round the last one.
+fn score_text(json: &RawValue) -> Result<Bytes, String> {
+    let score = match json.get() {
+        "\"inf\"" => Some(f64::INFINITY),
+        "\"-inf\"" => Some(f64::NEG_INFINITY),
+        digits => digits.parse::<f64>().ok().filter(|score| score.is_finite()),
+    };
+    let score = score.ok_or("a score is a number, \"inf\" or \"-inf\"")? + 0.0;
+    Ok(format!("{score:?}").trim_end_matches(".0").to_owned().into())
+}
+
+fn stream_id(text: &str) -> Result<Id, String> {
+    let parse = |(ms, number): (&str, &str)| Some(Id { ms: ms.parse().ok()?, number: number.parse().ok()? });
+    text.split_once('-').and_then(parse).ok_or_else(|| "an id looks like 1700000000000-0".to_owned())
+}
+
+/// Calls `take` with each item of a JSON array.
+fn each_item<'j, T: Deserialize<'j>>(
+    json: &'j RawValue,
+    take: impl FnMut(T) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut parser = serde_json::Deserializer::from_str(json.get());
+    parser.deserialize_seq(Items(take, PhantomData)).map_err(|error| error.to_string())
+}
+
+/// Calls `take` with each name and value of a JSON object.
+fn each_member<'j, T: Deserialize<'j>>(
+    json: &'j RawValue,
+    take: impl FnMut(String, T) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut parser = serde_json::Deserializer::from_str(json.get());
+    parser.deserialize_map(Members(take, PhantomData)).map_err(|error| error.to_string())
+}
+
+struct Items<F, T>(F, PhantomData<T>);
+
+impl<'j, T: Deserialize<'j>, F: FnMut(T) -> Result<(), String>> Visitor<'j> for Items<F, T> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'j>>(mut self, mut array: A) -> Result<(), A::Error> {
+        while let Some(item) = array.next_element()? {
+            (self.0)(item).map_err(A::Error::custom)?;
+        }
+        Ok(())
+    }
+}
+
+struct Members<F, T>(F, PhantomData<T>);
+
+impl<'j, T: Deserialize<'j>, F: FnMut(String, T) -> Result<(), String>> Visitor<'j> for Members<F, T> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'j>>(mut self, mut object: A) -> Result<(), A::Error> {
+        while let Some((name, value)) = object.next_entry()? {
+            (self.0)(name, value).map_err(A::Error::custom)?;
+        }
+        Ok(())
+    }
+}
