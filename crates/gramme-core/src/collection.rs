@@ -148,8 +148,7 @@ struct Whole<'r> {
 impl<'r> Whole<'r> {
     fn of(record: &'r Record, now_ms: u64) -> Whole<'r> {
         let parts: Vec<(&Sibling, Seen)> = record.siblings().iter().map(|it| (it, Seen::of(it))).collect();
-        let is_plain =
-            record.last_written().is_some_and(|last| elements_of(last).is_none() && last.is_live(now_ms));
+        let is_plain = counter::shows_a_string(record, now_ms);
         // Of a hash and a set, the one written last shows.
         let latest = parts.iter().filter(|(_, seen)| seen.kind.is_some());
         let kind = latest.max_by_key(|(it, _)| (it.stamp, it.dot)).and_then(|(_, seen)| seen.kind);
@@ -272,6 +271,15 @@ pub fn write(
     Ok(true)
 }
 
+/// Completes the tombstone that replaces an expired value. It removes no element of an expired collection, because another home may
+/// have extended the time to live. The elements that an expired string had replaced stay replaced.
+pub fn bury(record: &Record, tombstone: &mut Sibling) {
+    let whole = Whole::of(record, 0);
+    if whole.is_plain {
+        Seen { writes: whole.seen.writes, ..Seen::default() }.keep_in(tombstone);
+    }
+}
+
 /// Returns the sibling with this dot that says alone what the siblings of a collection say together. It has the stamp of the last one,
 /// so it wins and loses against the same writes. `None` if there is only one, or if a plain value or a number is among them that counts.
 pub fn united(record: &Record, dot: Dot) -> Option<Sibling> {
@@ -359,6 +367,7 @@ pub fn difference(from: &Sibling, to: &Sibling) -> Option<Edits> {
 pub fn expires_ms(record: &Record) -> Expiry {
     let whole = Whole::of(record, 0);
     match record.last_written() {
+        Some(_) if whole.is_plain && counter::has_runs(record) => counter::expires_ms(record),
         Some(last) if whole.is_plain => last.expires_ms().unwrap_or(0),
         _ => whole.expiry,
     }

@@ -205,6 +205,12 @@ impl Runs {
     fn take(&mut self) {
         self.all.values_mut().for_each(|run| (run.taken_n, run.taken) = (run.n, run.total));
     }
+
+    /// Drops the additions that no SET or DEL has replaced. A sibling that still has them brings them back.
+    fn forget_live(&mut self) {
+        self.all.retain(|_, run| run.taken_n > 0);
+        self.all.values_mut().for_each(|run| (run.n, run.total) = (run.taken_n, run.taken));
+    }
 }
 
 /// What all siblings of a key say together.
@@ -345,6 +351,14 @@ pub fn write(
     Ok(true)
 }
 
+/// Completes the tombstone that replaces an expired value. Unlike a DEL it replaces no addition, because another home may have
+/// extended the time to live.
+pub fn bury(record: &Record, tombstone: &mut Sibling) {
+    let mut runs = Runs { all: Counter::of(record, 0).runs.all, ..Runs::default() };
+    runs.forget_live();
+    keep(tombstone, &runs);
+}
+
 /// Returns the present number if the record has this named addition already.
 pub fn counted(record: &Record, name: RequestId, now_ms: u64) -> Option<i64> {
     let counter = has_runs(record).then(|| Counter::of(record, now_ms))?;
@@ -384,15 +398,33 @@ pub fn show(record: &mut Record, now_ms: u64) {
     if !has_runs(record) {
         return;
     }
-    let several = (record.siblings().len() > 1).then(|| Counter::of(record, now_ms));
+    let merged = merged(record, now_ms);
     let last = record.last_written().map(|last| last.dot);
     record.amend(|sibling| {
         sibling.set_meta(NAME, None);
-        if let Some(counter) = several.as_ref().filter(|_| Some(sibling.dot) == last) {
+        let Some(counter) = &merged else { return };
+        // A value with the same stamp would show in place of the tombstone.
+        let is_rival = sibling.stamp == counter.stamp && matches!(sibling.content, Content::Value(_));
+        if Some(sibling.dot) == last || is_rival && counter.value == Value::None {
             set(sibling, counter.value, counter.stamp);
             sibling.live_until(counter.expiry);
         }
     });
+}
+
+/// Returns what several siblings with runs say together. `None` if there is only one, or a collection was written last.
+fn merged(record: &Record, now_ms: u64) -> Option<Counter> {
+    let is_collection =
+        || record.last_written().is_some_and(|last| matches!(last.content, Content::Elements(_)));
+    (record.siblings().len() > 1 && has_runs(record) && !is_collection()).then(|| Counter::of(record, now_ms))
+}
+
+/// Whether readers of an `lww` bucket see a string or a number.
+pub(crate) fn shows_a_string(record: &Record, now_ms: u64) -> bool {
+    match merged(record, now_ms) {
+        Some(counter) => counter.value != Value::None,
+        None => record.last_written().is_some_and(|last| last.live_value(now_ms).is_some()),
+    }
 }
 
 /// Returns when the value of a record with runs expires; 0 means never.

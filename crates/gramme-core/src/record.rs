@@ -403,11 +403,11 @@ impl Record {
     /// Returns when the first value of the record expires, in milliseconds since 1970, if any does. A number or a
     /// collection that several nodes have changed is one value.
     pub fn expires_ms(&self) -> Option<u64> {
-        if counter::has_runs(self) {
-            return Some(counter::expires_ms(self)).filter(|&at| at > 0);
-        }
         if collection::has_seen(self) {
             return Some(collection::expires_ms(self)).filter(|&at| at > 0);
+        }
+        if counter::has_runs(self) {
+            return Some(counter::expires_ms(self)).filter(|&at| at > 0);
         }
         let is_value = |s: &&Sibling| s.content != Content::Tombstone;
         self.siblings.iter().filter(is_value).filter_map(Sibling::expires_ms).min()

@@ -2,6 +2,7 @@
 //! nobody thought of.
 
 use crate::common::{dot, with_content};
+use gramme_core::collection::{self, Edits, Kind};
 use gramme_core::counter::{self, Change, NoSum, RUNS_KEPT};
 use gramme_core::{Content, Context, Record, RequestId, Sibling, Stamp};
 
@@ -217,4 +218,41 @@ fn a_number_that_is_set_again_and_again_stays_small() {
         Some("2004"),
         "5, 999, and what the other side has added"
     );
+}
+
+/// The sibling of the addition has no time to live, and once showed when the time of the other was over.
+#[test]
+fn a_counter_expires_whichever_sibling_has_the_time_to_live() {
+    for (expiring, adding) in [(1, 2), (2, 1)] {
+        let (mut one, mut other) = (Home::new(expiring), Home::new(adding));
+        one.add(1);
+        meet(&mut one, &mut other);
+        one.expire(60_000);
+        other.add(1);
+        assert_eq!(meet(&mut one, &mut other).as_deref(), Some("2"));
+        one.now_ms = 60_000;
+        assert_eq!(one.value(), None);
+        let edits = Edits { kind: Kind::Set, clears: false, list: Vec::new() };
+        let mut sibling = with_content(dot(3, 1), 3, Content::Tombstone);
+        let change = collection::Change::Edit { edits: &edits, first: 0, expiry: None };
+        let written = collection::write(&one.record, &mut sibling, change, None, one.now_ms);
+        assert_eq!(written, Ok(true), "the key is free for a value of another type");
+    }
+}
+
+/// The tombstone of an expired value gives up the additions, but still says which of them a SET had replaced.
+#[test]
+fn additions_that_a_set_replaced_stay_replaced_after_it_has_expired() {
+    let (mut one, mut other) = homes();
+    one.add(100);
+    meet(&mut one, &mut other);
+    other.expire(0);
+    one.set("5");
+    one.add(1);
+    one.expire(60_000);
+    let (expired, stamp) = one.record.expired(60_000).expect("it has expired");
+    let mut tombstone = Sibling { stamp, ..with_content(dot(1, 9), 9, Content::Tombstone) };
+    counter::bury(&one.record, &mut tombstone);
+    one.record = one.record.put(&expired, tombstone);
+    assert_eq!(meet(&mut one, &mut other), None);
 }

@@ -21,7 +21,7 @@ use crate::request::{Get, Health};
 use crate::shard::state::{Open, Written};
 use crate::shard::{Node, local};
 use crate::store::StoredRecord;
-use gramme_core::bucket::{BucketSettings, Level};
+use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
 use gramme_core::record::Content;
 use gramme_core::{
@@ -103,7 +103,7 @@ async fn begin(
     let mut explain = Explain::new(node, put.explain);
     let found = match put.expect.is_some() || put.adds.is_some() {
         true => Some(as_expected(node, &own, put, deadline, &mut explain).await?),
-        false => prepare(node, &own, put, deadline, &mut explain).await?,
+        false => prepare(node, &own, put, settings.mode, deadline, &mut explain).await?,
     };
     put.key = put.key.detached();
     let minting = own.replica.put(put, found, &settings, &own.hint_for, || in_time(node, came, deadline));
@@ -238,19 +238,29 @@ fn within_reach(node: &Node, partition: PartitionId, need: usize, homes: usize) 
     if there < need || fewest < homes { Err(Reason::Unavailable) } else { Ok(()) }
 }
 
+/// Returns the context of a put whose coordinator should have all that the client has read. That is so for a change of a collection
+/// or of a time to live. In an `lww` bucket it is so for every put at a home: the key may be a counter or a collection, of which a
+/// write replaces only the additions and elements that its coordinator has.
+pub(super) fn builds_on(put: &Put, mode: Mode, is_home: bool) -> Option<&Context> {
+    put.context
+        .as_ref()
+        .filter(|_| put.edits.is_some() || put.extends.is_some() || is_home && mode == Mode::Lww)
+}
+
 /// Reads the key before three kinds of writes. For a delete without a context, returns the context of what was read,
 /// which the delete then replaces. For a retry, looks for the earlier attempt at the other replicas, so that the retry
-/// adopts its dot. For a change of a collection, or of a time to live, fetches what the client has seen and this node has not;
-/// if the change removes elements and has no context, what a read at R finds.
+/// adopts its dot. For a write that [builds on](builds_on) what its client has read, fetches what this node lacks of that; if
+/// the write removes elements and has no context, what a read at R finds.
 async fn prepare(
     node: &Node,
     own: &OwnCopy,
     put: &Put,
+    mode: Mode,
     deadline: Mono,
     explain: &mut Explain,
 ) -> Result<Option<Context>, Failure> {
     let blind_delete = (put.content == Content::Tombstone || put.removes()) && put.context.is_none();
-    let builds_on = put.context.as_ref().filter(|_| put.edits.is_some() || put.extends.is_some());
+    let builds_on = builds_on(put, mode, own.hint_for.is_empty());
     let is_behind = match builds_on {
         Some(context) => !own.replica.has_seen(&put.key, context).await,
         None => false,

@@ -90,10 +90,8 @@ impl Replica {
             // The homes may have counted further.
             return Err(Reason::Unavailable);
         }
-        let extends_collection = extended(put).is_some() && put.content == Content::Value(Bytes::new());
-        let seen = put.context.as_ref().filter(|_| extends_collection || put.removes());
+        let seen = put.context.as_ref().filter(|_| needs_latest(put, local.record(), self.env.time_ms()));
         if seen.is_some_and(|seen| !self.knows(local.record(), seen)) {
-            // The elements that should go, or whose time to live should change, are not here.
             return Err(Reason::Stale);
         }
         // A change of a collection replaces only what it builds on. Its client may have seen elements that are not here.
@@ -168,12 +166,11 @@ impl Replica {
             content_type: Bytes::new(),
             meta: Vec::new(),
         };
-        let mut saw = saw;
         if counter::has_runs(local.record()) {
-            self.count(local.record(), Change::Replace, &mut tombstone, &mut saw)?;
+            counter::bury(local.record(), &mut tombstone);
         }
         if collection::has_seen(local.record()) {
-            self.collect(local.record(), collection::Change::Replace, &mut tombstone, &mut saw)?;
+            collection::bury(local.record(), &mut tombstone);
         }
         let record = local.record().put(&saw, tombstone);
         self.mint(row, &local, record, Vec::new(), dot, saw).map(Some)
@@ -295,6 +292,13 @@ impl Replica {
             meta: put.meta.clone(),
         }
     }
+}
+
+/// Whether a put would do harm at a replica that lacks what its client has read. A new time to live would be stored with an old
+/// value, a removal would miss its elements, and an edit would start a collection anew whose expiry was postponed.
+fn needs_latest(put: &Put, local: &Record, now_ms: u64) -> bool {
+    let has_expired = || local.expires_ms().is_some_and(|at| at <= now_ms);
+    extended(put).is_some() || put.removes() || put.edits.is_some() && has_expired()
 }
 
 /// Refuses an element that is larger than a value may be, and a collection that has grown too large.

@@ -1,6 +1,7 @@
 //! Large collections: what homes store, and what they tell each other of a change.
 
 mod apart;
+mod lagging;
 
 use crate::world::*;
 use bytes::Bytes;

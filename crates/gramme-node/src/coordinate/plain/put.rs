@@ -1,7 +1,7 @@
 //! Begins puts on the plain way.
 
 use super::{Client, ask, at_once, has_a_whim, others, own_is};
-use crate::coordinate::put::{check, in_time};
+use crate::coordinate::put::{builds_on, check, in_time};
 use crate::env::Mono;
 use crate::peers::Came;
 use crate::probe::Operation;
@@ -64,6 +64,11 @@ fn begin_put<'n>(
     let replica = node.home(partition)?;
     let asked = others(node, homes, now)?;
     if !node.is_certain_of_time(now) {
+        return None;
+    }
+    if let Some(context) = builds_on(put, settings.mode, true)
+        && !at_once(replica.has_seen(&put.key, context))?
+    {
         return None;
     }
     put.key = put.key.detached();
