@@ -136,6 +136,12 @@ impl Live {
         self.layouts.iter().any(|(_, layout)| layout.is_home(partition, node))
     }
 
+    /// Whether a node is one of [`Live::homes`]. Only those take part in anti-entropy: no home waits for a lost node before it
+    /// removes a tombstone, so such a node would take over a seen clock with deletes that it never gets.
+    pub(crate) fn is_counted_home(&self, partition: PartitionId, node: NodeId) -> bool {
+        self.is_home(partition, node) && !self.is_lost(node)
+    }
+
     /// Whether a node has been a home of a partition without a break since the live layouts were `before`. That is so
     /// if one layout that is live both in `before` and in `self` makes it a home.
     pub(crate) fn goes_on_from(&self, before: &Live, partition: PartitionId, node: NodeId) -> bool {

@@ -2,6 +2,7 @@
 //! that comes must get, and what a home that goes may drop. The test plays everyone else.
 
 mod commits;
+mod lost;
 mod moves;
 mod users;
 

@@ -35,7 +35,7 @@ pub(crate) async fn compare(node: &Node, peers: &[NodeId], first: bool) {
     }
     let live = node.live();
     for &peer in peers {
-        let shared = |digest: &&(Digest, Frontier)| live.is_home(digest.0.partition, peer);
+        let shared = |digest: &&(Digest, Frontier)| live.is_counted_home(digest.0.partition, peer);
         let told = digests
             .iter()
             .filter(shared)
@@ -154,7 +154,7 @@ fn learn(node: &Node, partition: PartitionId, peer: NodeId) {
 }
 
 fn co_home(node: &Node, partition: PartitionId, peer: NodeId) -> Option<Rc<Replica>> {
-    node.home(partition).filter(|_| node.live().is_home(partition, peer))
+    node.home(partition).filter(|_| node.live().is_counted_home(partition, peer))
 }
 
 /// The most partitions in one answer. With seen clocks of the usual size, that is a few tens of kilobytes.

@@ -37,8 +37,9 @@ pub(crate) async fn begin(
     let live = node.live();
     // Refuse a full copy to a new home until this node has durably adopted the layout that names it: this node must
     // first have the writes that clients made by older layouts alone.
-    let is_home = if full { live.is_home_as_said(partition, from) } else { live.is_home(partition, from) };
-    if partition.0 as usize >= live.partitions() || !is_home {
+    let is_home =
+        || live.is_counted_home(partition, from) && (!full || live.is_home_as_said(partition, from));
+    if partition.0 as usize >= live.partitions() || !is_home() {
         return Err(Reason::Unsuitable);
     }
     // While a session reads a hint store, the store is not destroyed. Otherwise the asker would count hints as seen

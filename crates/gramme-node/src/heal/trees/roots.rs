@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 pub(crate) fn tell_roots(node: &Node, peer: NodeId, reply: bool) {
     let trees = &node.0.trees;
     let live = node.live();
-    let shared = |p: &PartitionId| live.is_home(*p, peer) && is_complete(node, *p);
+    let shared = |p: &PartitionId| live.is_counted_home(*p, peer) && is_complete(node, *p);
     let root = |partition| trees.tree(partition, |tree| TreeRoot { partition, root: tree.root() });
     let roots: Vec<TreeRoot> = trees.partitions().into_iter().filter(shared).filter_map(root).collect();
     if roots.is_empty() {
@@ -34,7 +34,7 @@ pub(crate) fn compare(node: &Node, from: NodeId, reply: bool, roots: &[TreeRoot]
     let trees = &node.0.trees;
     let mut peer_audits = false;
     for &TreeRoot { partition, root } in roots {
-        let is_shared = node.live().is_home(partition, from) && is_complete(node, partition);
+        let is_shared = node.live().is_counted_home(partition, from) && is_complete(node, partition);
         match trees.tree(partition, |tree| tree.root() == root).filter(|_| is_shared) {
             Some(true) => verified(node, partition, from),
             Some(false) if node.id() < from => node.0.audits.differs(partition, from),
@@ -50,7 +50,7 @@ pub(crate) fn compare(node: &Node, from: NodeId, reply: bool, roots: &[TreeRoot]
 
 /// Notes that a peer has audited this partition with this node, and that both copies are equal.
 pub(crate) fn done(node: &Node, partition: PartitionId, from: NodeId) {
-    if node.live().is_home(partition, from) {
+    if node.live().is_counted_home(partition, from) {
         verified(node, partition, from);
     }
 }
