@@ -385,6 +385,19 @@ pub(crate) async fn attempt(
     }
 }
 
+/// Like [`attempt`], for a client that needs only the response, if there is one.
+pub(crate) async fn response_to(
+    cluster: &Cluster,
+    knobs: &Knobs,
+    host: usize,
+    request: Request,
+) -> Option<Response> {
+    match attempt(cluster, knobs, host, request, Box::new(|_, _| {})).await {
+        Attempted::Answered(response) => Some(response),
+        Attempted::Unreachable | Attempted::Unknown => None,
+    }
+}
+
 /// Returns the level of a run's options, in which 0 means that the bucket decides.
 pub(crate) fn level(count: u8) -> Option<Level> {
     Some(count).filter(|&count| count > 0).map(Level::Count)

@@ -8,6 +8,7 @@
 use crate::check::{convergence, ring};
 use crate::client::Client;
 use crate::cluster::Cluster;
+use crate::counter::{CounterClient, counter_key};
 use crate::evidence::{Claims, Dump, Evidence, RingSeen};
 use crate::executor::Owner;
 use crate::fields::{FieldsClient, hash};
@@ -53,6 +54,7 @@ impl<'a> Course<'a> {
             .into_iter()
             .map(|(bucket, key)| Key::new(bucket, key.as_bytes()).expect("the workload's keys are keys"))
             .chain((plan.knobs.fields_clients > 0).then(hash))
+            .chain((plan.knobs.counter_clients > 0).then(counter_key))
             .collect();
         let cluster = Cluster::new(world.clone(), &plan.knobs);
         let history = Rc::default();
@@ -376,23 +378,27 @@ impl<'a> Course<'a> {
                 self.keys.clone(),
                 self.history.clone(),
             );
-            let (working, steps) = (self.working.clone(), steps.clone());
-            working.set(working.get() + 1);
-            self.world.spawn(Owner::Harness, "client", async move {
-                client.run(steps).await;
-                working.set(working.get() - 1);
-            });
+            self.spawn_client(client.run(steps.clone()));
         }
         for number in 0..self.plan.knobs.fields_clients {
             let (cluster, history) = (self.cluster.clone(), self.history.clone());
             let client = FieldsClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
-            let working = self.working.clone();
-            working.set(working.get() + 1);
-            self.world.spawn(Owner::Harness, "client", async move {
-                client.run().await;
-                working.set(working.get() - 1);
-            });
+            self.spawn_client(client.run());
         }
+        for number in 0..self.plan.knobs.counter_clients {
+            let (cluster, history) = (self.cluster.clone(), self.history.clone());
+            let client = CounterClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
+            self.spawn_client(client.run());
+        }
+    }
+
+    fn spawn_client(&self, work: impl Future<Output = ()> + 'static) {
+        let working = self.working.clone();
+        working.set(working.get() + 1);
+        self.world.spawn(Owner::Harness, "client", async move {
+            work.await;
+            working.set(working.get() - 1);
+        });
     }
 
     fn mortal(&self, history: &History) -> BTreeSet<Key> {

@@ -2,7 +2,7 @@
 //! some that it has been shown, and adds to a number. Each addition to a number is another power of 4, so that the sum shows how
 //! often it counts. In some runs the hash is a collection of another kind, and in some the clients also delete it.
 
-use crate::client::{Attempted, attempt, level};
+use crate::client::{level, response_to};
 use crate::cluster::Cluster;
 use crate::history::{FieldsOp, History};
 use crate::knobs::Knobs;
@@ -187,10 +187,7 @@ impl FieldsClient {
     }
 
     async fn attempt(&self, host: usize, request: Request) -> Option<Response> {
-        match attempt(&self.cluster, &self.knobs, host, request, Box::new(|_, _| {})).await {
-            Attempted::Answered(response) => Some(response),
-            Attempted::Unreachable | Attempted::Unknown => None,
-        }
+        response_to(&self.cluster, &self.knobs, host, request).await
     }
 }
 

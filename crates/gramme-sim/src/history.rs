@@ -21,15 +21,27 @@ pub struct History {
     pub lists: Vec<ListOp>,
     /// Changes of the hash, in the order in which they were begun.
     pub fields: Vec<FieldsOp>,
+    /// Additions to the counter, in the order in which they were begun.
+    pub additions: Vec<Addition>,
     /// When the cluster had converged. Reads that begin later must not show older states.
     pub converged_at: u64,
 }
 
 impl Default for History {
     fn default() -> History {
-        let (puts, gets, lists, fields) = Default::default();
-        History { puts, gets, lists, fields, converged_at: u64::MAX }
+        let (puts, gets, lists, fields, additions) = Default::default();
+        History { puts, gets, lists, fields, additions, converged_at: u64::MAX }
     }
+}
+
+/// One addition to the counter of [`crate::counter`].
+#[derive(Clone, Copy, Debug)]
+pub struct Addition {
+    pub by: i64,
+    /// What became of the addition, as far as the client knows.
+    pub outcome: Outcome,
+    /// When the client sent it.
+    pub invoked: u64,
 }
 
 /// One change of the hash that [`crate::fields`] changes.
@@ -260,6 +272,12 @@ impl History {
             let text =
                 format!("{when} client {client} {changes} the hash: {list:?} ({outcome}, request {request})");
             told.push((op.invoked, text));
+        }
+        for &Addition { by, outcome, invoked } in &self.additions {
+            told.push((
+                invoked,
+                format!("{} a client adds {by} to the counter ({outcome})", span(invoked, invoked)),
+            ));
         }
         told.sort();
         told.into_iter().map(|(_, line)| line).collect()

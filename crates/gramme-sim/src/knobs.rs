@@ -101,6 +101,9 @@ pub struct Knobs {
     /// Whether these clients also delete the whole, and remove elements on the condition that they have not changed.
     #[serde(default)]
     pub fields_cleared: bool,
+    /// The number of clients that add to one counter and change its time to live.
+    #[serde(default)]
+    pub counter_clients: usize,
 }
 
 /// What makes the homes of a key equal after the faults.
@@ -241,9 +244,13 @@ impl Knobs {
             fields_clients: 0,
             fields_kind: 0,
             fields_cleared: false,
+            counter_clients: 0,
         };
         knobs.draw_ring(seed, loses);
         knobs.draw_fields(seed);
+        if Rng::stream(seed, "counter knobs", 0).chance(COUNTER_PERMILLE) {
+            knobs.counter_clients = 2;
+        }
         // With `Healer::Reads` the checkers look at the disks only once, when a tombstone for an expired value may not
         // have reached all homes.
         if knobs.healer == Healer::Reads {
@@ -324,6 +331,8 @@ fn never_buried() -> u64 {
 const RING_PERMILLE: u32 = 300;
 /// In how many runs of a thousand clients change a hash, if the disks allow it.
 const FIELDS_PERMILLE: u32 = 350;
+/// How many runs of a thousand have clients that add to a counter.
+const COUNTER_PERMILLE: u32 = 300;
 /// An hour, which is longer than any run.
 pub const HOUR_MS: u64 = 3_600_000;
 /// In how many runs of a thousand the rows are in a log.

@@ -4,7 +4,7 @@
 //!
 //! Reading order: [`rng`] and [`log`]; [`executor`], [`timer`] and [`clock`]; [`net`] and [`disk`], which only decide;
 //! [`world`], which has the main loop; [`env`] and [`engine`], through which a node sees the world; [`knobs`],
-//! [`nemesis`] and [`workload`], which draw a run; [`cluster`], [`client`] and [`fields`], which act; [`history`], [`evidence`]
+//! [`nemesis`] and [`workload`], which draw a run; [`cluster`], [`client`], [`counter`] and [`fields`], which act; [`history`], [`evidence`]
 //! and [`check`], which judge, also for real processes; [`run`] and [`course`], which carry out one run. [`model`]
 //! tests the versioning rules alone; [`placement`] and [`balance`] repeat Figures 8 and 6 of the paper, and [`cost`] serves a profiler.
 //!
@@ -22,6 +22,7 @@ pub mod client;
 pub mod clock;
 pub mod cluster;
 pub mod cost;
+pub mod counter;
 pub mod course;
 pub mod coverage;
 pub mod disk;

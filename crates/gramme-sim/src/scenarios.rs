@@ -92,7 +92,7 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 }
 
 /// Every scenario, in order of id.
-pub const ALL: [Scenario; 37] = [
+pub const ALL: [Scenario; 38] = [
     scenario("D1", "halves, a lonely node, a bridge, one-way cuts, one after the other", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -382,6 +382,7 @@ pub const ALL: [Scenario; 37] = [
     ring::LONE_COPY,
     ring::LONE_LEFT,
     ring::LATE_WRITER,
+    ring::LOST_RETURNS,
     load::BULK,
     load::BULK_AWAY,
 ];

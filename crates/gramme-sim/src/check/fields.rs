@@ -72,7 +72,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 }
 
 /// How often a change with this outcome may count.
-fn range(outcome: Outcome) -> (i64, i64) {
+pub(super) fn range(outcome: Outcome) -> (i64, i64) {
     match outcome {
         Outcome::NotApplied => (0, 0),
         Outcome::MaybeApplied => (0, 1),

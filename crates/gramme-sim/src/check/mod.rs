@@ -2,6 +2,7 @@
 //! processes.
 
 pub mod convergence;
+pub mod counter;
 pub mod coverage;
 pub mod expiry;
 pub mod fields;
@@ -23,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns all violations of all rules.
 pub fn all(evidence: &Evidence) -> Vec<Violation> {
-    let checks: [fn(&Evidence) -> Vec<Violation>; 14] = [
+    let checks: [fn(&Evidence) -> Vec<Violation>; 15] = [
         ring::check,
         no_loss::check,
         coverage::check,
@@ -38,6 +39,7 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         expiry::check,
         told::check,
         fields::check,
+        counter::check,
     ];
     let violations = checks.into_iter().flat_map(|check| check(evidence));
     violations

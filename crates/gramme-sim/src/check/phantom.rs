@@ -3,6 +3,7 @@
 //! Nodes replace expired values by tombstones, which no client wrote. Each such tombstone has the stamp of a value of
 //! its key that had a time to live.
 
+use crate::counter::counter_key;
 use crate::evidence::{Evidence, Violation};
 use crate::fields::hash;
 use crate::history::PutOp;
@@ -21,8 +22,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         evidence.history.puts.iter().map(|op| (op.request, op)).collect();
     let known = Known { known, burials: Burials::of(evidence) };
     let mut violations = Vec::new();
-    // The changes of the hash are no puts: see [`super::fields`].
-    let of_puts = evidence.observations().into_iter().filter(|(_, key, _)| **key != hash());
+    // The changes of the hash and the counter are no puts: see [`super::fields`] and [`super::counter`].
+    let of_puts =
+        evidence.observations().into_iter().filter(|(_, key, _)| ![hash(), counter_key()].contains(key));
     for (place, key, record) in of_puts {
         violations.extend(judge(&known, &place, key, record, true));
     }

@@ -93,6 +93,38 @@ pub(super) const D17: Scenario = Scenario {
     )
 };
 
+/// Another member is down, so the old layout stays live while the homes remove tombstones without waiting for the lost node.
+pub(super) const LOST_RETURNS: Scenario = Scenario {
+    set: |knobs, rng| {
+        (knobs.mix, knobs.length_ms, knobs.audit_ms) = (Mix::Churn, 45_000, 800);
+        (knobs.partitions, knobs.keys, knobs.fields_clients, knobs.counter_clients) = (16, 4, 0, 0);
+        ring(knobs, rng, 1);
+        (knobs.loses_node, knobs.lost_return) = (true, true);
+    },
+    shape: |_, clients| {
+        for steps in clients {
+            steps.retain(|step| match step.action {
+                Action::Put { .. } => step.at_ms < 1_400,
+                Action::Delete { .. } => (2_000..5_500).contains(&step.at_ms),
+                _ => false,
+            });
+            steps.iter_mut().for_each(undemanding);
+        }
+    },
+    must: &["ring committed", "reclaimed"],
+    ..scenario(
+        "lost-returns",
+        "a member that was declared lost returns with deleted values while the ring changes",
+        |s| {
+            let lost = s.rng.index(5);
+            let (admin, absent) = ((lost + 1) % 5, (lost + 2) % 5);
+            s.cut_off(1_500..28_000, &[lost], false);
+            s.down(6_000..45_000, absent);
+            s.change(7_000, admin, &[Order::Lost { node: lost }]);
+        },
+    )
+};
+
 pub(super) const D18: Scenario = Scenario {
     set: |knobs, rng| {
         ring(knobs, rng, 1);

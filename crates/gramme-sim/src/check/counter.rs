@@ -1,0 +1,21 @@
+//! At the end the counter has each acknowledged addition once, and none that was refused.
+
+use super::fields::range;
+use crate::counter::counter_key;
+use crate::evidence::{Evidence, Violation};
+use crate::history::Addition;
+use gramme_core::counter::whole;
+
+pub const RULE: &str = "counter";
+
+pub fn check(evidence: &Evidence) -> Vec<Violation> {
+    let mut record = evidence.left_of(&counter_key());
+    record.show(0);
+    let sum = record.last_written().and_then(|last| whole(last.live_value(0)?)).unwrap_or(0);
+    let violation = |&Addition { by, outcome, .. }: &Addition| {
+        let (times, (least, most)) = (sum / by % 4, range(outcome));
+        let text = || format!("{by}, which was {outcome}, counts {times} times in {sum}");
+        (!(least..=most).contains(&times)).then(|| Violation::new(RULE, text()))
+    };
+    evidence.history.additions.iter().filter_map(violation).collect()
+}

@@ -1,0 +1,98 @@
+//! Clients that add to one counter at any node, and change its time to live as the Redis door does for EXPIRE and PERSIST. Each
+//! addition is another power of 4, so that the sum shows how often it counts.
+
+use crate::client::{level, response_to};
+use crate::cluster::Cluster;
+use crate::history::{Addition, History};
+use crate::knobs::Knobs;
+use crate::rng::Rng;
+use crate::timer::Sleep;
+use crate::workload::LWW;
+use bytes::Bytes;
+use gramme_core::record::Content;
+use gramme_core::{Key, Outcome, RequestId};
+use gramme_node::request::{Get, Request, Response};
+use gramme_wire::Put;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+pub struct CounterClient {
+    cluster: Cluster,
+    knobs: Knobs,
+    history: Rc<RefCell<History>>,
+    rng: Rng,
+    last_request: u128,
+}
+
+/// The key of the counter.
+pub fn counter_key() -> Key {
+    Key::new(LWW, b"counter").expect("a sound key")
+}
+
+impl CounterClient {
+    pub fn new(
+        number: usize,
+        seed: u64,
+        cluster: Cluster,
+        knobs: &Knobs,
+        history: Rc<RefCell<History>>,
+    ) -> CounterClient {
+        let (rng, last_request) =
+            (Rng::stream(seed, "counter", number as u64), (FIRST_CLIENT + number as u128) << 64);
+        CounterClient { cluster, knobs: knobs.clone(), history, rng, last_request }
+    }
+
+    /// Changes the counter until the workload ends.
+    pub async fn run(mut self) {
+        loop {
+            // The additions last until about the end.
+            let think_ns = self.rng.below(self.knobs.length_ms / ADDITIONS_MAX as u64) * 1_000_000;
+            Sleep::span(self.cluster.world().clone(), think_ns).await;
+            if self.cluster.world().now() > self.knobs.length_ms * 1_000_000 {
+                return;
+            }
+            if self.rng.chance(250) { self.add().await } else { self.persist().await }
+        }
+    }
+
+    async fn add(&mut self) {
+        let at = self.history.borrow().additions.len();
+        if at == ADDITIONS_MAX {
+            return;
+        }
+        let (by, invoked) = (1 << (2 * at), self.cluster.world().now());
+        self.history.borrow_mut().additions.push(Addition { by, outcome: Outcome::MaybeApplied, invoked });
+        let put = Put { adds: Some(by), ..self.put(Content::Value(Bytes::new())) };
+        let outcome = match self.send(Request::Put(Box::new(put))).await {
+            Some(Response::Done(_)) => Outcome::Applied,
+            Some(Response::Failed(failure)) => failure.outcome,
+            _ => Outcome::MaybeApplied,
+        };
+        self.history.borrow_mut().additions[at].outcome = outcome;
+    }
+
+    /// Reads the counter at one node, and writes it without a time to live at another one, which may lag.
+    async fn persist(&mut self) {
+        let get = Get { r: level(self.knobs.r), ..Get::new(counter_key()) };
+        let Some(Response::Got(mut got)) = self.send(Request::Get(get)).await else { return };
+        got.record.show(got.now_ms);
+        let Some(last) = got.record.last_written() else { return };
+        let put = self.put(last.content.clone());
+        let put = Put { context: Some(got.context), extends: Some(last.stamp), ttl_ms: Some(0), ..put };
+        self.send(Request::Put(Box::new(put))).await;
+    }
+
+    fn put(&mut self, content: Content) -> Put {
+        self.last_request += 1;
+        Put { w: level(self.knobs.w), ..Put::new(counter_key(), content, RequestId(self.last_request)) }
+    }
+
+    async fn send(&mut self, request: Request) -> Option<Response> {
+        response_to(&self.cluster, &self.knobs, self.rng.index(self.knobs.machines()), request).await
+    }
+}
+
+/// The most powers of 4 that a number has room for.
+const ADDITIONS_MAX: usize = 31;
+/// The first client number in the request ids of these clients, above those of all others.
+const FIRST_CLIENT: u128 = 1 << 33;
