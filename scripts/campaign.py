@@ -38,7 +38,8 @@ def parts(first, scale):
         "repeat": [[SIM, "meta", "--first", str(first), "--seeds", runs(100)]],
         "scenarios": [[SIM, "scenario", "all", "--first", str(first), "--seeds", runs(50)]],
         "kept": [[SIM, "replay"]],
-        "walks": [[*walk, "--runs", runs(500_000)], [*walk, "--runs", runs(500_000), "--calm"]],
+        "walks": [[*walk, "--runs", runs(500_000)], [*walk, "--runs", runs(500_000), "--calm"]]
+        + [[SIM, "walk", "--first-seed", str(first), "--runs", runs(200_000), kind] for kind in ["--counts", "--sets"]],
         "properties": [
             ["env", f"PROPTEST_RNG_SEED={first}", f"PROPTEST_CASES={runs(10_000)}", "cargo", "test", "--release"]
             + ["-p", "gramme-core", "-p", "gramme-wire", "--test", "all"],
