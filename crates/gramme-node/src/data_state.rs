@@ -25,7 +25,7 @@
 //!
 //! A copy has lost something, and begins a new generation to be refilled, when
 //! - its node's directory becomes Refilling,
-//! - another home remembers more of the copy than the copy itself knows ([`HomeCopy::has_forgotten`]),
+//! - another home remembers more of the copy than the copy itself knows (`HomeCopy::has_forgotten`),
 //! - a peer shows a write that this home has named under its present incarnation and does not know,
 //! - a row that stores what the copy has seen or removed is garbled, or
 //! - the copy holds a write that the cluster has declared void.

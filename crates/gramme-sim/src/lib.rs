@@ -3,7 +3,7 @@
 //! how to use it.
 //!
 //! Reading order: [`rng`] and [`log`]; [`executor`], [`timer`] and [`clock`]; [`net`] and [`disk`], which only decide;
-//! [`world`], which has the main loop; [`env`] and [`engine`], through which a node sees the world; [`knobs`],
+//! [`world`], which has the main loop; [`mod@env`] and [`engine`], through which a node sees the world; [`knobs`],
 //! [`nemesis`] and [`workload`], which draw a run; [`cluster`], [`client`], [`counter`] and [`fields`], which act; [`history`], [`evidence`]
 //! and [`check`], which judge, also for real processes; [`run`] and [`course`], which carry out one run. [`model`]
 //! tests the versioning rules alone; [`placement`] and [`balance`] repeat Figures 8 and 6 of the paper, and [`cost`] serves a profiler.

@@ -18,7 +18,7 @@ pub struct NetProfile {
     pub base_us: u64,
     /// The mean of the random latency on top of that, in microseconds.
     pub jitter_us: u64,
-    /// How many frames of a thousand are late by up to [`STRAGGLER_US`].
+    /// How many frames of a thousand are late by up to `STRAGGLER_US`.
     pub straggler_permille: u32,
 }
 

@@ -3,7 +3,7 @@
 //! The new files are written beside the old ones. Then the `FORMAT` file is replaced, which decides at once which of them
 //! count, and the old files are removed. If the process is killed before that, the store is as it was.
 //!
-//! A damaged row stays damaged: its value becomes [`LOST`], which no node can decode. If the row were left out, its node would
+//! A damaged row stays damaged: its value becomes `LOST`, which no node can decode. If the row were left out, its node would
 //! take it for deleted.
 
 use crate::directory::{Kind, OpenError, refused, sync_directories, sync_directory, write_format};

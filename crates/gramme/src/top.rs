@@ -2,7 +2,7 @@
 //! shows. Without a terminal it prints one line of JSON for each answer.
 //!
 //! Each look asks one node for `/v1/cluster/overview`, and every few seconds also each node for `/v1/cluster/load`.
-//! This module decides which node it asks, and when. [`view`], [`going`] and [`screen`] decide what the answers mean.
+//! This module decides which node it asks, and when. [`view`], [`going`] and [`mod@screen`] decide what the answers mean.
 //!
 //! Invariant: the command does not end when a node stops answering. It asks another node, and if none answers, it
 //! keeps showing the last answer and its age.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 /// `docs/format/record.md`: every request carries it from node to node, and few look at what is in it.
 ///
 /// Usually a write adds one entry at the front, and the last one goes when the list is full. Two quick ways do this
-/// without the rules of [`bound_spent`]. They need entries whose turns descend as their stamps do: the writes that were
+/// without the rules of `bound_spent`. They need entries whose turns descend as their stamps do: the writes that were
 /// overwritten last by turn are then the last ones by stamp too, and the record remembers the first 16.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpentList {

@@ -258,7 +258,7 @@ pub(crate) fn encode_known(name: &Name, entry: &Entry) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_known`] back.
+/// Reads `encode_known` back.
 pub fn decode_known(bytes: &[u8]) -> Result<(Name, Entry), BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     let known = read_entry(&mut r)?;
@@ -282,7 +282,7 @@ pub fn encode_bookmark(incarnation: Incarnation) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_bookmark`] back. Refuses the bookmark of a list without tombstones ([`LISTS_TOMBSTONES`]), so that the
+/// Reads [`encode_bookmark`] back. Refuses the bookmark of a list without tombstones (`LISTS_TOMBSTONES`), so that the
 /// home makes its list anew.
 pub fn decode_bookmark(bytes: &[u8]) -> Result<Incarnation, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
@@ -347,7 +347,7 @@ pub fn encode_tree(tree: &Tree) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_tree`] back. Refuses a tree that counts tombstones ([`SKIPS_TOMBSTONES`]), so that the home builds the
+/// Reads [`encode_tree`] back. Refuses a tree that counts tombstones (`SKIPS_TOMBSTONES`), so that the home builds the
 /// tree anew.
 pub fn decode_tree(bytes: &[u8]) -> Result<Tree, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;

@@ -160,7 +160,7 @@ pub struct Report {
     pub tally: Tally,
     /// How many walks broke each promise.
     pub broken: BTreeMap<Promise, u64>,
-    /// The first violations, at most [`SHOWN_MAX`].
+    /// The first violations, at most `SHOWN_MAX`.
     pub first: Vec<Violation>,
     /// The seed of the first walk that broke no promise and in which a node took a new incarnation because of the
     /// tripwire.
