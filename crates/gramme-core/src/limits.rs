@@ -170,6 +170,10 @@ pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 pub const SUBSCRIBERS_BYTES_MAX: usize = 256 << 20;
 /// Bytes of the name of a channel, or of a pattern of channels, to which a client subscribes.
 pub const CHANNEL_BYTES_MAX: usize = 1024;
+/// Names under which Sentinel clients have asked one node for the master. It publishes each event under all of them.
+pub const SENTINEL_NAMES_MAX: usize = 256;
+/// Bytes of such a name.
+pub const SENTINEL_NAME_BYTES_MAX: usize = 256;
 /// Bytes that the subscriptions of all clients of a node take. The node refuses further ones.
 pub const SUBSCRIPTIONS_BYTES_MAX: usize = 128 << 20;
 /// Bytes that wait to be sent to one peer, beyond which a node drops what clients publish: writes need the rest.

@@ -100,7 +100,7 @@ impl Relay {
         let channels = &self.cluster.channels;
         let answer = match heard {
             PubSub::Publish { number, subject, channel, message } => {
-                PubSub::Received { number, clients: channels.publish(subject, &channel, &message) }
+                PubSub::Received { number, clients: channels.publish_relayed(subject, &channel, &message) }
             }
             PubSub::Count { number, subject, names } => {
                 PubSub::Subscribed { number, names: channels.count(subject, &names) }

@@ -68,6 +68,7 @@ pub(super) async fn deal(service: Arc<Service>, sockets: Sockets) {
             deal_door(&service, sockets.http, Some(Door::Http), tls.as_ref()),
             deal_door(&service, sockets.resp, Some(Door::Resp), tls.as_ref()),
             deal_door(&service, sockets.peer, None, None),
+            service.redis.watch_master(&service),
             async {
                 if let Some(tls) = &service.cluster.tls {
                     tls.follow_files().await;

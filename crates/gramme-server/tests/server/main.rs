@@ -22,6 +22,7 @@ mod redis_clients;
 mod resp;
 mod ring;
 mod scripts;
+mod sentinels;
 mod silent;
 mod sort;
 mod sorted_sets;

@@ -317,16 +317,16 @@ fn clients_shake_hands_in_either_protocol() {
 }
 
 #[test]
-fn every_node_is_the_master_for_clients_that_ask_sentinels() {
+fn all_nodes_name_the_same_master_to_clients_that_ask_sentinels() {
     let cluster = Cluster::start(&THREE);
     cluster.wait_met(&[0, 1, 2]);
     for node in 0..3 {
-        let at = cluster.resp(node);
-        let address = format!("[{} {}]", at.ip(), at.port());
+        let (at, master) = (cluster.resp(node), cluster.resp(0));
+        let address = format!("[{} {}]", master.ip(), master.port());
         let mut redis = Redis::connect(at);
         assert_eq!(redis.ask("SENTINEL get-master-addr-by-name whatever"), address);
         let masters = redis.ask("SENTINEL MASTERS");
-        let named = |name| format!("[name {name} ip {} port {} ", at.ip(), at.port());
+        let named = |name| format!("[name {name} ip {} port {} ", master.ip(), master.port());
         assert!(masters.contains(&named("mymaster")) && masters.contains(&named("gramme")), "{masters}");
         assert!(redis.ask("SENTINEL MASTER whatever").starts_with(&named("whatever")));
         assert!(!redis.ask("SENTINEL SENTINELS whatever").contains(&format!("port {} ", at.port())));

@@ -5,6 +5,7 @@
 
 use super::glob::Pattern;
 use super::reply::Reply;
+use super::session::sentinel::events;
 use bytes::Bytes;
 use gramme_core::limits::{
     CHANNEL_BYTES_MAX, SUBSCRIBER_BYTES_MAX, SUBSCRIBERS_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
@@ -113,6 +114,12 @@ impl Channels {
         }
         self.make_room(&all);
         clients
+    }
+
+    /// Like [`Channels::publish`], for a message from another node. Nodes of earlier releases let clients publish on a
+    /// channel that is now reserved.
+    pub(crate) fn publish_relayed(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
+        if events::is_reserved(channel) { 0 } else { self.publish(subject, channel, message) }
     }
 
     /// Gives up the subscribers with the most messages while all messages together take too much memory.

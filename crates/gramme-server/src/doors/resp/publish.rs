@@ -15,7 +15,7 @@ pub(super) struct Publish {
 
 impl Publish {
     pub(super) fn parse(args: &[Bytes]) -> Result<Publish, Reply> {
-        if matches!(args[1].first(), Some(b'+' | b'-')) && sentinel::is_event(&args[1]) {
+        if sentinel::events::is_reserved(&args[1]) {
             return Err(Reply::err(
                 "clients take messages of this channel for news of a sentinel, so nobody can publish there: choose another name",
             ));

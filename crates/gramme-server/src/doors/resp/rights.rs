@@ -112,7 +112,7 @@ fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[By
 /// every user.
 pub(super) fn may_hear(who: &Who, subject: Subject, name: &[u8]) -> bool {
     let prefix = if subject == Subject::Pattern { glob::prefix(name) } else { name };
-    sentinel::is_event(name) || who.may_with(Read, CHANNELS, prefix)
+    sentinel::events::is_public(subject, name) || who.may_with(Read, CHANNELS, prefix)
 }
 
 /// The bucket under whose name rights on channels are given. It holds no keys.

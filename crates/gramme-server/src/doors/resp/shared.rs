@@ -3,6 +3,7 @@
 use super::clients::Clients;
 use super::figures::Figures;
 use super::script::Scripts;
+use super::session::sentinel::failover::Failover;
 use super::slow::SlowLog;
 use super::unread::Unread;
 use crate::keys::{Arrivals, BusyKeys};
@@ -19,6 +20,7 @@ pub(crate) struct Shared {
     pub(crate) unread: Unread,
     pub(super) figures: Figures,
     pub(super) scripts: Scripts,
+    pub(super) failover: Failover,
     pub(crate) busy: BusyKeys,
     pub(crate) arrivals: Arrivals,
     /// Each client that waits holds a copy.
@@ -31,6 +33,11 @@ impl Shared {
     /// Notes how many commands there were in the last second. Called once a second.
     pub(crate) fn sample(&self, service: &Service) {
         self.figures.sample(&RedisTally::of(&service.metrics.tallies()));
+    }
+
+    /// Publishes the events for Sentinel clients. Never returns.
+    pub(crate) async fn watch_master(&self, service: &Service) {
+        self.failover.watch(service).await;
     }
 
     /// Returns what this node waits for before it can serve for the first time, or `None` if it has been able to serve

@@ -116,11 +116,14 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
         "sentinel",
         &[
             ("CKQUORUM <name>", "Tells whether this node can serve."),
-            ("GET-MASTER-ADDR-BY-NAME <name>", "Returns the address of this node."),
-            ("MASTER <name>", "Returns what a sentinel knows of a master: of this node."),
+            (
+                "GET-MASTER-ADDR-BY-NAME <name>",
+                "Returns the address of the master: the first node that is up.",
+            ),
+            ("MASTER <name>", "Returns what a Sentinel knows of the master."),
             ("MASTERS", "Returns the same as a list."),
             ("MYID", "Returns the name of this node."),
-            ("REPLICAS <name>", "Returns nothing: every node is a master."),
+            ("REPLICAS <name>", "Returns nothing: every node takes writes."),
             ("SENTINELS <name>", "Returns the other nodes."),
         ],
     ),

@@ -1,11 +1,12 @@
-//! SENTINEL: tells clients which node to use. Clients that know several nodes ask one of them for the master, and ask
-//! again when that master fails. Each node that can serve answers with its own address, whatever name the client asks
-//! for.
+//! SENTINEL: tells clients which node to use. Every node acts as a Sentinel, and all name the same node as the master,
+//! whatever name the client asks for. Any node serves any command, so the master has no other duty.
+
+pub(in crate::doors::resp) mod events;
+pub(in crate::doors::resp) mod failover;
 
 use super::{Session, unknown_subcommand, word, wrong_number};
 use crate::doors::resp::ShardHandle;
 use crate::doors::resp::reply::Reply;
-use crate::readiness;
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_core::NodeId;
@@ -13,24 +14,32 @@ use gramme_core::NodeId;
 /// `SENTINEL question [name]`.
 pub(in crate::doors::resp) async fn sentinel(service: &Service, args: &[Bytes]) -> Reply {
     let question = &*word(&args[1]);
-    let is_ready = readiness::look(service).await.lacking().is_none();
-    match (question, &args[2..]) {
+    let failover = &service.redis.failover;
+    if let ("master" | "get-master-addr-by-name", [name]) = (question, &args[2..])
+        && let Err(refusal) = failover.remember(name)
+    {
+        return refusal;
+    }
+    let master = failover.master(service).await;
+    match (question, &args[2..], master) {
         // Names no master until this node can serve, so that the client asks the next node.
-        ("masters", []) if !is_ready => Reply::Array(Vec::new()),
-        ("get-master-addr-by-name", [_]) if !is_ready => Reply::NoArray,
-        ("master" | "sentinels" | "replicas" | "slaves" | "ckquorum", [_]) if !is_ready => {
+        ("masters", [], None) => Reply::Array(Vec::new()),
+        ("get-master-addr-by-name", [_], None) => Reply::NoArray,
+        ("master" | "sentinels" | "replicas" | "slaves" | "ckquorum", [_], None) => {
             Reply::err("No such master with that name")
         }
-        ("masters", []) => Reply::Array(NAMES.iter().map(|name| master(service, name)).collect()),
-        ("master", [name]) => master(service, &String::from_utf8_lossy(name)),
-        ("get-master-addr-by-name", [_]) => {
-            let (host, port) = parts(&service.cluster.hello.resp);
+        ("masters", [], Some(master)) => {
+            Reply::Array(NAMES.iter().map(|name| describe_master(service, name, &master)).collect())
+        }
+        ("master", [name], Some(master)) => describe_master(service, &String::from_utf8_lossy(name), &master),
+        ("get-master-addr-by-name", [_], Some((_, address))) => {
+            let (host, port) = parts(&address);
             Reply::texts([host, port])
         }
-        ("sentinels", [_]) => Reply::Array(others(service).iter().map(other).collect()),
-        ("replicas" | "slaves", [_]) => Reply::Array(Vec::new()),
-        ("ckquorum", [_]) => Reply::Simple("OK Every node answers for itself"),
-        ("myid", []) => Reply::Text(run_id(service.node())),
+        ("sentinels", [_], _) => Reply::Array(others(service).iter().map(other).collect()),
+        ("replicas" | "slaves", [_], _) => Reply::Array(Vec::new()),
+        ("ckquorum", [_], _) => Reply::Simple("OK A failover needs no quorum of Sentinels"),
+        ("myid", [], _) => Reply::Text(run_id(service.node())),
         _ if QUESTIONS.contains(&question) => wrong_number(&format!("sentinel|{question}")),
         _ => unknown_subcommand("SENTINEL", &args[1]),
     }
@@ -43,21 +52,14 @@ impl Session {
     }
 }
 
-/// Returns whether a channel is an event of a sentinel, as clients write them: `+switch-master`, `[-+]sdown`. There never is
-/// one, since Gramme has no masters that change.
-pub(in crate::doors::resp) fn is_event(channel: &[u8]) -> bool {
-    let name = ["[-+]", "[+-]", "+", "-"].iter().find_map(|sign| channel.strip_prefix(sign.as_bytes()));
-    EVENTS.iter().any(|event| event.as_bytes() == name.unwrap_or(channel))
-}
-
-fn master(service: &Service, name: &str) -> Reply {
-    let (host, port) = parts(&service.cluster.hello.resp);
+fn describe_master(service: &Service, name: &str, (node, address): &failover::Node) -> Reply {
+    let (host, port) = parts(address);
     let others = others(service).len().to_string();
     let fields = [
         ("name", name),
         ("ip", &host),
         ("port", &port),
-        ("runid", &run_id(service.node())),
+        ("runid", &run_id(*node)),
         ("flags", "master"),
         ("link-pending-commands", "0"),
         ("link-refcount", "1"),
@@ -112,18 +114,3 @@ const QUESTIONS: [&str; 8] =
     ["masters", "master", "get-master-addr-by-name", "sentinels", "replicas", "slaves", "ckquorum", "myid"];
 /// The names of the master in the answer to a client that asks for all masters.
 const NAMES: [&str; 2] = ["mymaster", "gramme"];
-const EVENTS: [&str; 13] = [
-    "switch-master",
-    "sdown",
-    "odown",
-    "slave",
-    "sentinel",
-    "reboot",
-    "slave-reconf-done",
-    "slave-reconf-sent",
-    "slave-reconf-inprog",
-    "replica-reconf-done",
-    "convert-to-slave",
-    "reset-master",
-    "failover-end",
-];

@@ -280,7 +280,7 @@ pub(super) const ROWS: &[Entry] = &[
 
     row("time", 1, ALWAYS_FAST, (NONE, FREE), ("server", "2.6.0", "Returns the time."),
         (ThisNode, "The time of the cluster, in whole milliseconds."), Session(|_, shard, _| server::time(&shard.service))),
-    row("sentinel", -2, ALWAYS, (NONE, FREE), ("server", "2.8.4", "Tells which node to use: this one."),
+    row("sentinel", -2, ALWAYS, (NONE, FREE), ("server", "2.8.4", "Tells which node to use."),
         (ThisNode, "MASTERS, MASTER, GET-MASTER-ADDR-BY-NAME, SENTINELS, REPLICAS, SLAVES, CKQUORUM and MYID; see When a node dies."), 
         Server(|shard, _, args| Box::pin(sentinel::sentinel(&shard.service, args)))),
     row("cluster", -2, &[], (NONE, Needs::Arguments), ("cluster", "3.0.0", "Tells clients in cluster mode where the nodes are."),

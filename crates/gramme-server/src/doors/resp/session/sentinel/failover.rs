@@ -1,0 +1,168 @@
+//! Chooses the node that Sentinel clients take for the master, and tells them when they must move. The master is the
+//! member with the lowest id that is up, so nodes that see the same members agree without an election.
+//!
+//! Invariant: a node names a new master only together with publishing the change, so a client that asks once and then
+//! waits for `+switch-master` misses none.
+
+use super::events::{SDOWN, SWITCH_MASTER};
+use super::{NAMES, others, parts};
+use crate::doors::resp::reply::Reply;
+use crate::readiness;
+use crate::service::Service;
+use bytes::Bytes;
+use gramme_core::NodeId;
+use gramme_core::limits::{SENTINEL_NAME_BYTES_MAX, SENTINEL_NAMES_MAX};
+use gramme_wire::pubsub::Subject;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A node and the address of its Redis port.
+pub(super) type Node = (NodeId, String);
+
+/// What this node has told Sentinel clients.
+#[derive(Default)]
+pub(in crate::doors::resp) struct Failover(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The names under which clients have asked for the master, besides [`NAMES`]. Clients ignore events for other names.
+    names: BTreeSet<String>,
+    /// The latest view, and when it was taken; `None` until the first Sentinel client comes.
+    latest: Option<(Instant, View)>,
+}
+
+/// The members that clients can use, in order of id; none while this node cannot serve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct View(Vec<Node>);
+
+impl Failover {
+    /// Remembers a client's name for the master, so that events are published under it too.
+    pub(super) fn remember(&self, name: &[u8]) -> Result<(), Reply> {
+        let name = String::from_utf8_lossy(name);
+        // Events are words with spaces between them, so such a name could pass for an event about another address.
+        if NAMES.contains(&&*name) || name.contains(|c: char| c.is_whitespace() || c.is_control()) {
+            return Ok(());
+        }
+        let names = &mut self.lock().names;
+        if name.len() > SENTINEL_NAME_BYTES_MAX
+            || names.len() >= SENTINEL_NAMES_MAX && !names.contains(&*name)
+        {
+            return Err(Reply::err(format_args!(
+                "a node knows the master by at most {SENTINEL_NAMES_MAX} names of up to {SENTINEL_NAME_BYTES_MAX} bytes: use the name mymaster"
+            )));
+        }
+        names.insert(name.into_owned());
+        Ok(())
+    }
+
+    /// Returns the master, or `None` if this node cannot serve. Publishes what has changed since the last call.
+    pub(super) async fn master(&self, service: &Service) -> Option<Node> {
+        let began = Instant::now();
+        let readiness = readiness::look(service).await;
+        let mut up = members(service);
+        up.retain(|(id, _)| readiness.lacking().is_none() && !readiness.away.contains(id));
+        let view = View(up);
+
+        let mut state = self.lock();
+        if let Some((at, before)) = &state.latest {
+            if *at > began {
+                // A later call has overtaken this one.
+                return before.0.first().cloned();
+            }
+            for (channel, addresses) in events(before, &view, &service.cluster.hello.resp) {
+                for name in NAMES.into_iter().chain(state.names.iter().map(String::as_str)) {
+                    let kind = if channel == SDOWN { "master " } else { "" };
+                    let message = Bytes::from(format!("{kind}{name} {addresses}"));
+                    service.cluster.channels.publish(Subject::Channel, &Bytes::from(channel), &message);
+                }
+            }
+        }
+        let master = view.0.first().cloned();
+        state.latest = Some((began, view));
+        master
+    }
+
+    /// Publishes the events for Sentinel clients, from the first of them on. Never returns.
+    pub(in crate::doors::resp) async fn watch(&self, service: &Service) {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let subscribers = service.cluster.channels.count(Subject::Channel, &[Bytes::from(SWITCH_MASTER)]);
+            if subscribers.iter().any(|(_, count)| *count > 0) {
+                // The client has asked another node for the master, and any member may have died since.
+                self.lock().latest.get_or_insert_with(|| (Instant::now(), View(members(service))));
+            }
+            let is_in_use = self.lock().latest.is_some();
+            if is_in_use {
+                self.master(service).await;
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the members whose Redis address is known, in order of id.
+fn members(service: &Service) -> Vec<Node> {
+    let mut members = others(service);
+    if service.layout().member(service.node()).is_some() {
+        members.push((service.node(), service.cluster.hello.resp.clone()));
+    }
+    members.sort_unstable();
+    members
+}
+
+/// Returns the channel and the addresses of each event between two views.
+///
+/// Clients are sent to the master also if another node has gone. They may be using that node: it names itself if it is
+/// cut off from the master, or runs an earlier release. For the same reason a node that can serve again names the master.
+fn events(before: &View, now: &View, own_address: &str) -> Vec<(&'static str, String)> {
+    let words = |address: &str| {
+        let (host, port) = parts(address);
+        format!("{host} {port}")
+    };
+    let Some(master) = now.0.first() else { return Vec::new() };
+    let gone: Vec<&Node> = before.0.iter().filter(|node| !now.0.contains(node)).collect();
+    let mut events: Vec<_> = gone.iter().map(|(_, address)| (SDOWN, words(address))).collect();
+    let left = match before.0.first() {
+        None => Some(own_address),
+        Some(former) if former != master => Some(former.1.as_str()),
+        Some(_) => gone.first().map(|(_, address)| address.as_str()),
+    };
+    events.extend(left.map(|left| (SWITCH_MASTER, format!("{} {}", words(left), words(&master.1)))));
+    events
+}
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_sent_to_the_master_whenever_they_may_be_at_a_dead_node() {
+        let view = |ids: &[u64]| View(ids.iter().map(|&id| (NodeId(id), format!("h:{id}"))).collect());
+        let between = |before: &[u64], now: &[u64]| {
+            let events = events(&view(before), &view(now), "h:3");
+            events.iter().map(|(channel, words)| format!("{channel} {words}")).collect::<Vec<_>>().join(", ")
+        };
+        assert_eq!(between(&[1, 2, 3], &[1, 2, 3]), "");
+        assert_eq!(between(&[1, 2, 3], &[2, 3]), "+sdown h 1, +switch-master h 1 h 2");
+        assert_eq!(between(&[2, 3], &[1, 2, 3]), "+switch-master h 2 h 1");
+        assert_eq!(between(&[1, 2, 3], &[1, 3]), "+sdown h 2, +switch-master h 2 h 1");
+        assert_eq!(between(&[1, 3], &[1, 2, 3]), "");
+        assert_eq!(between(&[1, 2, 3], &[]), "", "a node that is cut off knows no master");
+        assert_eq!(between(&[], &[2, 3]), "+switch-master h 3 h 2");
+    }
+
+    #[test]
+    fn a_node_remembers_only_so_many_names() {
+        let failover = Failover::default();
+        assert!(failover.remember(&[b'n'; SENTINEL_NAME_BYTES_MAX + 1]).is_err());
+        (0..SENTINEL_NAMES_MAX).for_each(|at| assert!(failover.remember(at.to_string().as_bytes()).is_ok()));
+        assert!(failover.remember(b"another").is_err());
+        assert!(failover.remember(b"0").is_ok() && failover.remember(b"mymaster").is_ok());
+    }
+}
