@@ -120,6 +120,16 @@ fn clients_add_to_numbers_over_http() {
 }
 
 #[test]
+fn patch_keeps_the_text_of_numbers() {
+    let cluster = Cluster::start(&ONE);
+    let fields =
+        br#"{"id": 123456789012345678901234, "price": 1.10, "ratio": 90.28571428571429, "far": -1e999}"#;
+    cluster.ask(0, "PATCH", "/v1/kv/default/h", &[], fields).is(204);
+    let kept = "[123456789012345678901234 1.10 90.28571428571429 -1e999]";
+    transcript(&mut Redis::connect(cluster.resp(0)), &[("HMGET h id price ratio far", kept)]);
+}
+
+#[test]
 fn clients_change_fields_over_http() {
     let cluster = Cluster::start(&ONE);
     let patch = |path: &str, body: &str| cluster.ask(0, "PATCH", path, &[], body.as_bytes());

@@ -14,7 +14,8 @@ use gramme_core::bucket::Mode;
 use gramme_core::collection::{Edit, Edits, Kind, To};
 use gramme_core::record::Content;
 use gramme_wire::Put;
-use serde_json::{Map, Value};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) async fn patch(
@@ -24,7 +25,7 @@ pub(super) async fn patch(
     let (parts, body) = request.into_parts();
     let write = Write::about(&service, &parts, input::key_of(&parts.uri, PREFIX)?)?;
     let (body, _room) = input::value(&service, &parts.headers, body).await?;
-    let fields: Map<String, Value> = serde_json::from_slice(&body).map_err(|why| {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&body).map_err(|why| {
         Problem::bad_request(format!(
             "the body is no JSON object such as {{\"pen\": \"2\", \"ink\": null}}: {why}"
         ))
@@ -43,12 +44,14 @@ pub(super) async fn patch(
     answer(&service, &write, Put { edits, ..put }).await
 }
 
-fn edit((name, value): (String, Value)) -> Result<Edit, Problem> {
-    let to = match value {
-        Value::Null => To::Gone,
-        Value::String(text) => To::Value(text.into()),
-        Value::Number(number) => To::Value(number.to_string().into()),
-        _ => {
+/// A number keeps its text, since a float would round it.
+fn edit((name, value): (String, &RawValue)) -> Result<Edit, Problem> {
+    let json = value.get();
+    let to = match serde_json::from_str::<Option<String>>(json) {
+        Ok(None) => To::Gone,
+        Ok(Some(text)) => To::Value(text.into()),
+        Err(_) if matches!(json.as_bytes()[0], b'-' | b'0'..=b'9') => To::Value(json.to_owned().into()),
+        Err(_) => {
             return Err(Problem::bad_request(format!(
                 "the field {name:?} is neither a text nor a number nor null: send lists and objects as JSON in a text"
             )));
