@@ -116,7 +116,7 @@ func (a *attempt) head() (*http.Response, error) {
 // text returns the head of the request.
 func (a *attempt) text() []byte {
 	var text bytes.Buffer
-	fmt.Fprintf(&text, "%s %s HTTP/1.1\r\nHost: %s\r\n%s", a.ask.method, a.ask.path, a.node.host, a.extra)
+	fmt.Fprintf(&text, "%s %s HTTP/1.1\r\nHost: %s\r\n%s", a.ask.method, target(a.ask.path), a.node.host, a.extra)
 	for name, value := range a.ask.headers {
 		fmt.Fprintf(&text, "%s: %s\r\n", name, value)
 	}

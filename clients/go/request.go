@@ -178,7 +178,22 @@ func (a *answer) read(into any) error {
 	return nil
 }
 
-// quoted encodes any bytes for a path. Dots too, so that no proxy takes a key of two dots for a path.
+// target moves a key with slashes, or of dots alone, into the query. In the path a proxy would decode and normalize it.
+func target(path string) string {
+	keyPath, query, hasQuery := strings.Cut(path, "?")
+	slash := strings.LastIndexByte(keyPath, '/')
+	key := keyPath[slash+1:]
+	isDots := key != "" && strings.ReplaceAll(key, "%2E", "") == ""
+	if !isDots && !strings.Contains(key, "%2F") && !strings.Contains(key, "%5C") {
+		return path
+	}
+	if hasQuery {
+		key += "&" + query
+	}
+	return keyPath[:slash] + "?key=" + key
+}
+
+// quoted encodes any bytes for a path or a query.
 func quoted(key string) string {
 	var path strings.Builder
 	for _, letter := range []byte(key) {

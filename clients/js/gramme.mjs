@@ -716,7 +716,13 @@ const CHARACTER = new RegExp(
   'g',
 );
 
-/** Encodes any bytes for a path. Dots too, so that no proxy takes a key of two dots for a path. */
+/** Moves a key with slashes, or of dots alone, into the query. In the path a proxy would decode and normalize it. */
+function target(path) {
+  const [, bucket, key, query] = /^(\/v1\/kv\/[^/?]+)\/([^?]*%(?:2F|5C)[^?]*|(?:%2E)+)(?:\?(.*))?$/.exec(path) ?? [];
+  return key ? `${bucket}?key=${key}${query ? `&${query}` : ''}` : path;
+}
+
+/** Encodes any bytes for a path or a query. */
 function quoted(key) {
   return key.toString('latin1').replace(/[^\w~-]/g, (byte) => {
     return `%${byte.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0')}`;
@@ -840,7 +846,7 @@ class Attempt {
     node.avoid(); // if this node has failed, one call at a time tries it again
     if (!ask.held) node.open += 1;
     const headers = { ...ask.headers, ...authorization, ...(doubt && { 'Gramme-Retry': '1' }) };
-    const request = (node.isSecure ? https : http).request({ ...node.at, method: ask.method, path: ask.path, headers });
+    const request = (node.isSecure ? https : http).request({ ...node.at, method: ask.method, path: target(ask.path), headers });
     this.#request = request;
     /** The head of the answer, with the rest to follow. */
     this.head = new Promise((resolve, reject) => {

@@ -926,8 +926,14 @@ def _text(key: bytes) -> str:
 
 
 def _quoted(key: bytes) -> str:
-    """Encodes any bytes for a path. Dots too, so that no proxy takes a key of two dots for a path."""
+    """Encodes any bytes for a path or a query."""
     return urllib.parse.quote(key, safe="").replace(".", "%2E")
+
+
+def _target(path: str) -> str:
+    """Moves a key with slashes, or of dots alone, into the query. In the path a proxy would decode and normalize it."""
+    parts = re.fullmatch(r"(/v1/kv/[^/?]+)/([^?]*%(?:2F|5C)[^?]*|(?:%2E)+)(?:\?(.*))?", path)
+    return f"{parts[1]}?key={parts[2]}" + (f"&{parts[3]}" if parts[3] else "") if parts else path
 
 
 _KV = "/v1/kv/"
@@ -1036,7 +1042,7 @@ class _Attempt:
         try:
             self.sock.settimeout(ask.wait)
             retry = {"Gramme-Retry": "1"} if doubt else {}
-            self.line.request(ask.method, ask.path, ask.body, {**ask.headers, **authorization, **retry})
+            self.line.request(ask.method, _target(ask.path), ask.body, {**ask.headers, **authorization, **retry})
         except OSError:
             pass  # a node that refuses a request may hang up before it has read all of it. `head` reads its answer
         except BaseException:

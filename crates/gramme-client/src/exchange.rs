@@ -373,8 +373,9 @@ impl Exchange {
         let mut request = Request::new(Full::new(ask.body.clone()));
         *request.method_mut() = ask.method.clone();
         // Both parts are valid: the constructor of the client checks nodes, and the encoding makes paths valid.
-        *request.uri_mut() =
-            format!("{node}{}", ask.path).parse().expect("a checked node and an encoded path");
+        *request.uri_mut() = format!("{node}{}", crate::request::target(&ask.path))
+            .parse()
+            .expect("a checked node and an encoded path");
         *request.headers_mut() = ask.headers.clone();
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());

@@ -233,6 +233,19 @@ pub(crate) fn key_path(prefix: &str, bucket: &str, key: &[u8]) -> Result<String,
     Ok(format!("{prefix}/{bucket}/{}", percent_encode(key, PLAIN)))
 }
 
+/// Moves a key with slashes, or of dots alone, from a [`key_path`] into the query. In the path a proxy would decode and
+/// normalize it.
+pub(crate) fn target(path: &str) -> String {
+    let (key_path, query) = path.split_once('?').unwrap_or((path, ""));
+    let is_dots = |key: &str| !key.is_empty() && key.split("%2E").all(str::is_empty);
+    match key_path.rsplit_once('/') {
+        Some((bucket, key)) if is_dots(key) || key.contains("%2F") || key.contains("%5C") => {
+            format!("{bucket}?key={key}{}{query}", if query.is_empty() { "" } else { "&" })
+        }
+        _ => path.to_owned(),
+    }
+}
+
 /// Returns a path that ends with a bucket's name.
 pub(crate) fn bucket_path(prefix: &str, bucket: &str) -> Result<String, Error> {
     gramme_core::id::check_bucket(bucket).map_err(|bad| Error::argument(bad.to_string()))?;

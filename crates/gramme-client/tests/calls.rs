@@ -226,7 +226,7 @@ async fn what_a_reader_and_a_writer_ask_for_is_in_the_headers() {
     };
     client.put_with("b", b"k", "v", &write).await.unwrap();
     let [get, put] = node.seen().try_into().unwrap();
-    assert_eq!((get.method.as_str(), get.path.as_str()), ("GET", "/v1/kv/b/a%2Fb"));
+    assert_eq!((get.method.as_str(), get.path.as_str()), ("GET", "/v1/kv/b?key=a%2Fb"));
     assert_eq!((get.header("gramme-consistency"), get.header("gramme-min")), (Some("r=all"), Some("seen")));
     assert_eq!(
         (get.header("gramme-explain"), get.header("authorization")),
