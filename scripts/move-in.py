@@ -182,7 +182,7 @@ def main():
             own = next(key_of(number) for number in range(0, 1000, 3) if client.ask([b"SELECT", 0], [b"TYPE", key_of(number)])[1] == b"string")
             here.ask([b"SET", own, b"written here"], [b"SET", b"new here", b"1"])
             client.ask([b"SELECT", 0], [b"SET", own, b"written there"])
-            last = copy()
+            last = copy(what=(address, "--accept", "kept,extra"))
             wrong = [] if last["kept"] == 1 else [f"{last['kept']} keys were kept, not 1"]
             there, here = held(port), held(cluster.redis[1])
             if here.pop((0, own), (0, 0))[1] != b"written here" or not here.pop((0, b"new here"), None):

@@ -61,9 +61,8 @@ pub(crate) struct Import {
     /// How the file encodes text, such as windows-1252 [default: UTF-8, or UTF-16 if it shows]
     #[arg(long, value_name = "NAME", value_parser = rows::encoding)]
     encoding: Option<&'static Encoding>,
-    /// The server that made the dump, such as redis://10.0.0.9:6379, so that later imports of it update the keys
-    #[arg(long, value_name = "ADDRESS")]
-    from: Option<String>,
+    #[command(flatten)]
+    redis: redis::Options,
     /// Parse the dump for another process of this command
     #[arg(long, hide = true)]
     parse_dump: bool,
@@ -89,14 +88,13 @@ impl Import {
         {
             return self.copy_dump();
         }
-        if self.from.is_some() {
-            return Err(Failure::usage(
-                "--from names the server that made a dump, and this is no dump: leave it out",
-            ));
-        }
         if let Some(address) = address {
             return self.copy_server(address);
         }
+        if self.file.to_str().is_some_and(Address::lacks_scheme) && !self.file.exists() {
+            return Err(Failure::usage("there is no such file: for a Redis server, write redis://HOST:PORT"));
+        }
+        self.redis.refuse_for_rows()?;
         if self.bucket.is_empty() {
             return Err(Failure::usage("--bucket is missing: name the bucket for the rows"));
         }
@@ -136,19 +134,17 @@ impl Import {
 
     fn copy_dump(&self) -> Result<(), Failure> {
         self.refuse_flags_of_rows()?;
-        let from = self.from.as_deref().map(Address::read).transpose()?;
         self.nodes.with_spread_client(async |client| {
-            redis::dump::import(&client, &self.file, from.as_ref(), self.json).await
+            redis::dump::import(&client, &self.file, &self.redis, self.json).await
         })
     }
 
     fn copy_server(&self, address: &str) -> Result<(), Failure> {
         self.refuse_flags_of_rows()?;
         let address = Address::read(address)?;
-        let is_json = self.json;
-        self.nodes
-            .clone()
-            .with_spread_client(|client| async move { redis::import(&client, &address, is_json).await })
+        self.nodes.with_spread_client(async |client| {
+            redis::live::import(&client, &address, &self.redis, self.json).await
+        })
     }
 
     fn reader(&self, input: Input, format: Format) -> Result<Reader<Input>, Failure> {

@@ -23,7 +23,8 @@ fn all_types_come_and_the_rest_is_named() {
         (Some(1), &json!(10), &json!(1)),
         "{count:#}"
     );
-    assert_eq!(count["reasons"], json!(["far: it is in database 20, and Gramme has 0 to 15"]));
+    assert_eq!(count["reasons"], json!(["far (database 20): Gramme has only the databases 0 to 15"]));
+    assert_eq!(count["groups_keys"], json!([{ "bucket": "default", "key": "stream" }]));
     assert!(count["remarks"].to_string().contains("1 key has expired"), "{count:#}");
     for (key, value) in [
         ("text", "pen"),
@@ -38,6 +39,17 @@ fn all_types_come_and_the_rest_is_named() {
     }
     let lasting = cluster.ok(0, &["export", "redis-db-3", "--format", "entries"], b"");
     assert!(lasting.contains(r#""expires":"2099-01-01T00:0"#), "{lasting}");
+}
+
+#[test]
+fn expired_fields_stay_away_and_hashes_with_expiring_fields_are_named() {
+    let cluster = Local::start(1);
+    let output = import(&cluster, "dump.rdb", include_bytes!("dumps/field-ttls.rdb"));
+    assert_eq!(output.status.code(), Some(1), "{}", told(&output));
+    let report: Json = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["field_ttls_keys"], json!([{ "bucket": "default", "key": "later" }]));
+    assert_eq!(cluster.ok(0, &["get", "default", "partly"], b""), r#"{"alive":"2"}"#);
+    assert_eq!(cluster.run(0, &["get", "default", "wholly"], b"").status.code(), Some(4));
 }
 
 #[test]

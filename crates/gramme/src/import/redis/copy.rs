@@ -1,6 +1,9 @@
 //! Turns what Redis holds under a key into the record that a Gramme cluster restores.
 
+use super::report::Difference;
 use super::source::Answer;
+use crate::clock::now_ms;
+use crate::keys::readable;
 use bytes::Bytes;
 use gramme_core::backup::write_row;
 use gramme_core::codec::{Writer, encode_record};
@@ -9,6 +12,36 @@ use gramme_core::limits::VALUE_BYTES_MAX;
 use gramme_core::record::{Content, Sibling, checksum};
 use gramme_core::{Clock, Dot, Incarnation, Key, NodeId, Record, RequestId, Stamp};
 use std::sync::Arc;
+
+/// A key as the source had it.
+pub(super) struct Value {
+    pub(super) content: Content,
+    /// When it was read. The time to live counts from then.
+    pub(super) read_ms: u64,
+    pub(super) ttl_ms: Option<u64>,
+    /// What the key has at the source and cannot have here.
+    pub(super) losses: Vec<Difference>,
+}
+
+/// What a stream has besides its entries.
+#[derive(Clone, Copy)]
+pub(super) struct StreamState {
+    last_id: entries::Id,
+    pub(super) has_groups: bool,
+}
+
+impl StreamState {
+    pub(super) fn from_xinfo(info: &Answer) -> Option<StreamState> {
+        let last_id = entry_id(info.field("last-generated-id")?.clone())?;
+        Some(StreamState { last_id, has_groups: info.field("groups")?.number()? > 0 })
+    }
+}
+
+pub(super) const TOO_LARGE: &str = "it is larger than a key of Gramme can be";
+
+pub(super) fn check_type(kind: &[u8]) -> Result<(), String> {
+    reads(kind, b"").map(drop).ok_or_else(|| format!("Gramme has no type {}", readable(kind)))
+}
 
 /// The command that reads a key of this type whole. `None` if Gramme has no such type.
 pub(super) fn reads<'k>(kind: &[u8], key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
@@ -24,8 +57,12 @@ pub(super) fn reads<'k>(kind: &[u8], key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
 }
 
 /// Makes the content of a key. `Ok(None)` if the key is gone meanwhile. The error says why it cannot be brought.
-pub(super) fn content(kind: &[u8], answer: Answer) -> Result<Option<Content>, String> {
-    let changed = || "it has become another type meanwhile: import again".to_owned();
+pub(super) fn content(
+    kind: &[u8],
+    answer: Answer,
+    stream: Option<StreamState>,
+) -> Result<Option<Content>, String> {
+    let malformed = || "its value does not come as Redis sends one".to_owned();
     let (kind, pairs) = match kind {
         b"string" => {
             return match answer {
@@ -34,12 +71,15 @@ pub(super) fn content(kind: &[u8], answer: Answer) -> Result<Option<Content>, St
                     Err(format!("it has {} bytes, and a value may have {VALUE_BYTES_MAX}", value.len()))
                 }
                 Answer::Text(value) => Ok(Some(Content::Value(value))),
-                _ => Err(changed()),
+                _ => Err(malformed()),
             };
         }
-        b"stream" => (Kind::Stream, stream(answer).ok_or_else(changed)?),
+        b"stream" => (
+            Kind::Stream,
+            stream.and_then(|state| stream_elements(answer, state.last_id)).ok_or_else(malformed)?,
+        ),
         other => {
-            let texts = answer.texts().ok_or_else(changed)?;
+            let texts = answer.texts().ok_or_else(malformed)?;
             match other {
                 b"hash" => (Kind::Hash, in_pairs(texts)),
                 b"zset" => (Kind::Sorted, in_pairs(texts).into_iter().map(scored).collect()),
@@ -51,7 +91,7 @@ pub(super) fn content(kind: &[u8], answer: Answer) -> Result<Option<Content>, St
     let mut elements = Elements::new(kind);
     for (name, value) in pairs {
         let edit = Edit { name, to: To::Value(value) };
-        elements.edit(&edit, Dot::default(), Stamp::default(), None).map_err(|_| changed())?;
+        elements.edit(&edit, Dot::default(), Stamp::default(), None).map_err(|_| malformed())?;
     }
     elements.check_size()?;
     Ok((!elements.is_empty()).then(|| Content::Elements(Arc::new(elements))))
@@ -78,33 +118,37 @@ fn list(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
     texts.into_iter().map(named).collect()
 }
 
-fn stream(answer: Answer) -> Option<Vec<(Bytes, Bytes)>> {
+/// Returns the entries of a stream. If none of them has the last id, the stream keeps it in an element of its own, as after XDEL.
+fn stream_elements(answer: Answer, last_id: entries::Id) -> Option<Vec<(Bytes, Bytes)>> {
     let entry = |entry: Answer| {
         let [id, fields] = <[Answer; 2]>::try_from(entry.list()?).ok()?;
-        let id = id.text()?;
-        let (ms, number) = std::str::from_utf8(&id).ok()?.split_once('-')?;
-        let id = entries::Id { ms: ms.parse().ok()?, number: number.parse().ok()? };
-        Some((id.name(), entries::value_of(&fields.texts()?)))
+        Some((entry_id(id)?.name(), entries::value_of(&fields.texts()?)))
     };
-    answer.list()?.into_iter().map(entry).collect()
+    let mut elements: Vec<_> = answer.list()?.into_iter().map(entry).collect::<Option<_>>()?;
+    if elements.last().is_none_or(|(name, _)| *name < last_id.name()) {
+        elements.push((entries::LAST, last_id.name()));
+    }
+    Some(elements)
 }
 
-/// Adds the row of a key. `number` differs for all rows of a run. Without content, the cluster deletes the key.
-pub(super) fn add_row(
-    rows: &mut Writer,
-    key: &Key,
-    content: Option<Content>,
-    ttl_ms: u64,
-    now_ms: u64,
-    number: u64,
-) {
-    let content = content.unwrap_or(Content::Tombstone);
+fn entry_id(id: Answer) -> Option<entries::Id> {
+    let id = id.text()?;
+    let (ms, number) = std::str::from_utf8(&id).ok()?.split_once('-')?;
+    Some(entries::Id { ms: ms.parse().ok()?, number: number.parse().ok()? })
+}
+
+/// Returns the row of a key. `number` differs for all rows of a run. Without a value, the cluster deletes the key.
+pub(super) fn encode_row(key: &Key, value: Option<Value>, number: u64) -> Bytes {
+    let (content, written_ms, ttl_ms) = match value {
+        Some(value) => (value.content, value.read_ms, value.ttl_ms.unwrap_or(0)),
+        None => (Content::Tombstone, now_ms(), 0),
+    };
     let dot = Dot { incarnation: Incarnation(1), n: number };
     let sibling = Sibling {
         dot,
         checksum: checksum(&content),
         content,
-        stamp: Stamp::from_ms(now_ms),
+        stamp: Stamp::from_ms(written_ms),
         request: RequestId::default(),
         author: NodeId::default(),
         ttl_ms,
@@ -114,5 +158,7 @@ pub(super) fn add_row(
     let mut clock = Clock::new();
     clock.add_dot(dot);
     let record = Record::from_parts(clock, vec![sibling], Vec::new()).expect("the clock covers the only dot");
-    write_row(rows, key, &encode_record(&record));
+    let mut row = Writer::new();
+    write_row(&mut row, key, &encode_record(&record));
+    row.into_bytes()
 }

@@ -1,21 +1,21 @@
 //! `gramme import dump.rdb`: copies the keys of a dump of Redis. The checksum of a dump stands at its end, so the command reads it
 //! whole before it stores anything.
 //!
-//! A dump deletes nothing: it may be one of several, as those of a Redis Cluster are.
+//! Keys that a dump lacks stay: it may be one of several, as those of a Redis Cluster are.
 
-use super::copy::content;
+use super::copy::{self, StreamState, Value};
+use super::report::{Difference, KeyName};
 use super::source::{Answer, Source};
-use super::{Address, Run, bucket_of};
+use super::{Options, Run};
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::import::LONG_BYTES;
-use crate::keys::readable;
 use crate::output::counted;
 use crate::progress::Progress;
 use bytes::Bytes;
 use gramme_client::Client;
 use gramme_core::limits::DATABASES;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
@@ -38,48 +38,43 @@ fn head_of(file: &Path) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// Copies the keys of a dump, and prints what came of it. With `from`, they count as brought from that server.
+/// Copies the keys of a dump, and prints the report. With `--from`, they count as imported from that server.
 pub(crate) async fn import(
     client: &Client,
     file: &Path,
-    from: Option<&Address>,
+    options: &Options,
     is_json: bool,
 ) -> Result<(), Failure> {
-    let mut buckets = BTreeMap::new();
-    for number in look_through(file, is_json).await?.into_iter().filter(|number| *number < DATABASES) {
-        buckets.insert(number, bucket_of(client, number).await?);
+    if options.allow_empty {
+        return Err(Failure::usage("--allow-empty is for servers: keys that a dump lacks are never deleted"));
     }
-    let mut run = Run::begin(client, &from.map_or_else(|| ANY_DUMP.to_owned(), Address::shown), is_json)?;
+    let mut owners = options.earlier_addresses()?;
+    owners.push(ANY_DUMP.to_owned());
+    let databases = look_through(file, is_json).await?;
+    let mut run = Run::begin(client, &owners, is_json)?;
+    for database in databases.range(..DATABASES) {
+        run.open(*database).await?;
+    }
     let (mut dump, mut expired) = (Dump::open(file)?, 0);
     let changed =
         |why| Failure::failed(format!("{} has changed meanwhile ({why}): import it again", file.display()));
-    while let Some(Dumped { database, key, kind, expires_ms, held }) = dump.next().await.map_err(changed)? {
-        run.count_key();
-        let ttl_ms = expires_ms.map(|at| at.saturating_sub(now_ms()));
-        if ttl_ms == Some(0) {
+    while let Some(dumped) = dump.next().await.map_err(changed)? {
+        let name = dumped.name.clone();
+        if let Some(value) = dumped.value(now_ms()).transpose() {
+            run.store(name, value).await?;
+        } else {
             expired += 1;
-            continue;
+            run.count_key();
+            // An earlier dump may have brought the key with a longer time to live.
+            run.delete(name).await?;
         }
-        let Some(bucket) = buckets.get(&database) else {
-            run.count.fail(format!(
-                "{}: it is in database {database}, and Gramme has 0 to {}",
-                readable(&key),
-                DATABASES - 1
-            ));
-            continue;
-        };
-        let Some(name) = run.name_of(bucket, &key, &kind) else { continue };
-        let held = if let Answer::Refused(why) = held { Err(why) } else { content(&kind, held) };
-        run.bring(&name, held, ttl_ms.unwrap_or(0)).await?;
     }
-    run.finish().await?;
-    run.count.remarks.extend(dump.remarks);
+    dump.remarks.into_iter().for_each(|remark| run.report.remark(remark));
     if expired > 0 {
-        run.count
-            .remarks
-            .push(format!("{} expired since the dump was made", counted(expired, "key has", "keys have")));
+        run.report
+            .remark(format!("{} expired since the dump was made", counted(expired, "key has", "keys have")));
     }
-    run.end(&format!("in {}", file.display()), is_json)
+    run.end(&format!("in {}", file.display()), options, is_json).await
 }
 
 /// Reads a dump to its end, and returns its databases.
@@ -104,7 +99,7 @@ async fn look_through(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Fai
     let (mut dump, mut databases, mut keys) = (Dump::open(file)?, BTreeSet::new(), 0);
     let whole = loop {
         match dump.next().await {
-            Ok(Some(key)) => databases.insert(key.database),
+            Ok(Some(key)) => databases.insert(key.name.database),
             Ok(None) => break Ok(databases),
             Err(why) => break Err(why),
         };
@@ -127,11 +122,12 @@ struct Dump {
 
 /// A key of a dump.
 struct Dumped {
-    database: usize,
-    key: Bytes,
+    name: KeyName,
     kind: Bytes,
     expires_ms: Option<u64>,
-    held: Answer,
+    has_field_ttls: bool,
+    stream: Option<StreamState>,
+    content: Answer,
 }
 
 impl Dump {
@@ -152,7 +148,7 @@ impl Dump {
     /// Returns the next key, or `None` at the end of a whole dump.
     async fn next(&mut self) -> Result<Option<Dumped>, String> {
         loop {
-            match self.told.hear().await {
+            match self.told.read_reply().await {
                 Ok(Answer::Nothing) => return Ok(None),
                 Ok(Answer::Text(remark)) => {
                     self.remarks.insert(String::from_utf8_lossy(&remark).into_owned())
@@ -161,7 +157,7 @@ impl Dump {
                 other => {
                     return other
                         .ok()
-                        .and_then(Dumped::of)
+                        .and_then(Dumped::parse)
                         .map(Some)
                         .ok_or_else(|| "it is damaged".to_owned());
                 }
@@ -171,16 +167,35 @@ impl Dump {
 }
 
 impl Dumped {
-    fn of(told: Answer) -> Option<Dumped> {
-        let [database, key, kind, expires_ms, held] = <[Answer; 5]>::try_from(told.list()?).ok()?;
-        let expires_ms = expires_ms.number().map(|at| at.max(0) as u64);
+    fn parse(message: Answer) -> Option<Dumped> {
+        let [database, key, kind, expires_ms, has_field_ttls, stream, content] =
+            <[Answer; 7]>::try_from(message.list()?).ok()?;
         Some(Dumped {
-            database: database.number()?.try_into().ok()?,
-            key: key.text()?,
+            name: KeyName { database: database.number()?.try_into().ok()?, key: key.text()? },
             kind: kind.text()?,
-            expires_ms,
-            held,
+            expires_ms: expires_ms.number().map(|at| at.max(0) as u64),
+            has_field_ttls: has_field_ttls.number()? != 0,
+            stream: StreamState::from_xinfo(&stream),
+            content,
         })
+    }
+
+    /// Returns the value, or why it cannot be stored. `None` if the key has expired, or all its fields have.
+    fn value(self, now_ms: u64) -> Result<Option<Value>, String> {
+        let ttl_ms = self.expires_ms.map(|at| at.saturating_sub(now_ms));
+        if ttl_ms == Some(0) {
+            return Ok(None);
+        }
+        copy::check_type(&self.kind)?;
+        if let Answer::Refused(why) = self.content {
+            return Err(why);
+        }
+        let has_groups = self.stream.is_some_and(|stream| stream.has_groups);
+        let losses =
+            [self.has_field_ttls.then_some(Difference::FieldTtls), has_groups.then_some(Difference::Groups)];
+        let losses = losses.into_iter().flatten().collect();
+        let content = copy::content(&self.kind, self.content, self.stream)?;
+        Ok(content.map(|content| Value { content, read_ms: now_ms, ttl_ms, losses }))
     }
 }
 

@@ -2,15 +2,20 @@
 //! crash it. The process tells its parent what it finds, in RESP, over the socket that it has as stdin:
 //!
 //! ```text
-//! a list     a key: its database, name, type, when it expires or nothing, and what a server would answer when it is read
+//! a list     a key: its database, name, type, when it expires or nothing, whether fields of it expire, what XINFO would say of a
+//!            stream, and what a server would answer when it is read
 //! a text     a remark for the user
 //! an error   why the dump cannot be read to its end
 //! nothing    the end of a whole dump
 //! ```
 
+use super::copy::TOO_LARGE;
+use crate::clock::now_ms;
 use crate::failure::Failure;
 use gramme_core::limits::COLLECTION_BYTES_MAX;
-use librdb::{DataType, KeyInfo, Parser, RdbError, RdbHandlers, Result, StreamId};
+use librdb::{
+    DataType, KeyInfo, Parser, RdbError, RdbHandlers, Result, StreamGroupMeta, StreamId, StreamMeta,
+};
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::fd::AsFd;
@@ -52,6 +57,9 @@ struct Held {
     /// The fields so far of a stream's entry.
     entry: Parts,
     has_expiring_fields: bool,
+    /// The last id of a stream, and the number of its consumer groups.
+    last_id: String,
+    groups: u64,
 }
 
 /// The parts of a list in RESP.
@@ -94,25 +102,22 @@ impl Keys {
     }
 
     fn tell_key(&mut self) -> io::Result<()> {
-        let Held { name, kind, expires_ms, parts, has_expiring_fields, .. } = std::mem::take(&mut self.key);
-        if has_expiring_fields {
-            self.remark(&format!(
-                "database {} has hashes with fields that expire: here they stay",
-                self.database
-            ))?;
-        }
+        let Held { name, kind, expires_ms, parts, has_expiring_fields, last_id, groups, .. } =
+            std::mem::take(&mut self.key);
         let (parent, mut names) = (&mut self.parent, Parts::default());
         names.text(&name);
         names.text(&kind);
-        write!(parent, "*5\r\n:{}\r\n", self.database)?;
+        write!(parent, "*7\r\n:{}\r\n", self.database)?;
         parent.write_all(&names.encoded)?;
         match expires_ms {
             Some(at) => write!(parent, ":{at}\r\n")?,
             None => parent.write_all(NOTHING)?,
         }
+        write!(parent, ":{}\r\n", u8::from(has_expiring_fields))?;
+        write!(parent, "*4\r\n+last-generated-id\r\n+{last_id}\r\n+groups\r\n:{groups}\r\n")?;
         let is_string = kind == b"string";
         if parts.is_too_large() || is_string && parts.encoded.len() > COLLECTION_BYTES_MAX as usize {
-            return parent.write_all(b"-it is too large\r\n");
+            return write!(parent, "-{TOO_LARGE}\r\n");
         }
         if !is_string {
             write!(parent, "*{}\r\n", parts.count)?;
@@ -164,6 +169,9 @@ impl RdbHandlers for Keys {
     }
 
     fn handle_hash_field(&mut self, field: &[u8], value: &[u8], expires_ms: i64) -> Result<()> {
+        if expires_ms > 0 && expires_ms.unsigned_abs() <= now_ms() {
+            return Ok(());
+        }
         self.key.has_expiring_fields |= expires_ms > 0;
         self.add(&[field, value])
     }
@@ -181,6 +189,16 @@ impl RdbHandlers for Keys {
             entry.list(&std::mem::take(&mut self.key.entry));
             self.key.parts.list(&entry);
         }
+        Ok(())
+    }
+
+    fn handle_stream_metadata(&mut self, meta: &StreamMeta) -> Result<()> {
+        self.key.last_id = format!("{}-{}", meta.last_id.ms, meta.last_id.seq);
+        Ok(())
+    }
+
+    fn handle_stream_new_cgroup(&mut self, _: &[u8], _: &StreamGroupMeta) -> Result<()> {
+        self.key.groups += 1;
         Ok(())
     }
 

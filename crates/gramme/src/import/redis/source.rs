@@ -1,9 +1,9 @@
 //! A connection to the server whose keys are copied. It speaks RESP 2, which Redis, Valkey, KeyDB and Dragonfly know.
 
+use super::Address;
 use crate::failure::Failure;
 use bytes::Bytes;
-use gramme_core::limits::RESP_COMMAND_BYTES_MAX;
-use percent_encoding::percent_decode_str;
+use gramme_core::limits::COLLECTION_BYTES_MAX;
 use rustls::pki_types::ServerName;
 use std::io;
 use std::pin::Pin;
@@ -14,67 +14,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// An address such as `redis://user:password@host:6379/0`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
-    is_tls: bool,
-    host: String,
-    port: u16,
-    user: Option<String>,
-    password: Option<String>,
-    /// The only database to copy, if the address names one.
-    pub(super) database: Option<u64>,
-}
+pub(super) type Command<'a> = Vec<&'a [u8]>;
 
-impl Address {
-    /// Returns whether a text is meant as the address of a server, and not as the name of a file.
-    pub(crate) fn is_meant(text: &str) -> bool {
-        text.starts_with("redis://") || text.starts_with("rediss://")
-    }
-
-    pub(crate) fn read(text: &str) -> Result<Address, Failure> {
-        let bad = |why: &str| {
-            // The address may hold a password, so the sentence does not repeat it.
-            Failure::usage(format!(
-                "the address of the server has {why}: write redis://HOST:PORT, or redis://USER:PASSWORD@HOST:PORT/DATABASE"
-            ))
-        };
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| bad("no scheme"))?;
-        let (rest, database) = match rest.split_once('/') {
-            None | Some((_, "")) => (rest.trim_end_matches('/'), None),
-            Some((rest, number)) => {
-                (rest, Some(number.parse().map_err(|_| bad("a database that is no number"))?))
-            }
-        };
-        let (login, place) =
-            rest.rsplit_once('@').map_or((None, rest), |(login, place)| (Some(login), place));
-        let decoded = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
-        let (user, password) = match login.map(|login| login.split_once(':').unwrap_or((login, ""))) {
-            None => (None, None),
-            Some((user, password)) => (Some(decoded(user)), Some(decoded(password))),
-        };
-        let (host, port) = match place.rsplit_once(':') {
-            Some((host, port)) if !port.ends_with(']') => {
-                (host, port.parse().map_err(|_| bad("a port that is no number"))?)
-            }
-            _ => (place, PORT),
-        };
-        let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
-        if host.is_empty() {
-            return Err(bad("no host"));
-        }
-        let user = user.filter(|user| !user.is_empty());
-        Ok(Address { is_tls: scheme == "rediss", host, port, user, password, database })
-    }
-
-    /// Returns the address without its login, for people and as the name of the server.
-    pub(super) fn shown(&self) -> String {
-        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
-        format!("{host}:{}", self.port)
-    }
-}
-
-/// What the server answers.
+/// A reply of the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Text(Bytes),
@@ -82,6 +24,8 @@ pub(super) enum Answer {
     List(Vec<Answer>),
     Nothing,
     Refused(String),
+    /// More than any key of Gramme can hold. It was read and dropped, so the connection is still usable.
+    TooLarge,
 }
 
 impl Answer {
@@ -101,6 +45,25 @@ impl Answer {
     pub(super) fn texts(self) -> Option<Vec<Bytes>> {
         self.list()?.into_iter().map(Answer::text).collect()
     }
+
+    /// Returns a value of a list in which names and values alternate.
+    pub(super) fn field(&self, name: &str) -> Option<&Answer> {
+        let Answer::List(list) = self else { return None };
+        let is_named = |pair: &&[Answer]| matches!(&pair[0], Answer::Text(text) if text == name);
+        list.chunks_exact(2).find(is_named).map(|pair| &pair[1])
+    }
+
+    pub(super) fn refusal(&self) -> Option<&str> {
+        if let Answer::Refused(why) = self { Some(why) } else { None }
+    }
+
+    /// Describes a reply that is not what `command` should return.
+    pub(super) fn complaint(&self, command: &str) -> String {
+        match self.refusal() {
+            Some(why) => format!("the server refuses {command} ({})", why.trim_end()),
+            None => format!("the server does not answer {command} as Redis does"),
+        }
+    }
 }
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -108,92 +71,108 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 pub(super) struct Source {
     stream: BufReader<Box<dyn Stream>>,
-    name: String,
+    pub(super) name: String,
+    database: usize,
+    /// How many more bytes the current reply may have. `None` once it is too large.
+    budget: Option<usize>,
 }
 
 impl Source {
     pub(super) fn over(stream: Box<dyn Stream>, name: String) -> Source {
-        Source { stream: BufReader::with_capacity(BUFFER_BYTES, stream), name }
+        Source { stream: BufReader::with_capacity(BUFFER_BYTES, stream), name, database: 0, budget: None }
     }
 
     pub(super) async fn connect(address: &Address) -> Result<Source, Failure> {
-        let name = address.shown();
-        let no_answer = |why: String| Failure::failed(format!("{name} cannot be reached: {why}"));
-        let dialled = timeout(DIAL, TcpStream::connect((&*address.host, address.port))).await;
-        let socket = dialled.map_err(|_| no_answer("it does not answer".into()))?;
-        let socket = socket.map_err(|e| no_answer(e.to_string()))?;
-        socket.set_nodelay(true).map_err(|e| no_answer(e.to_string()))?;
-        let stream: Box<dyn Stream> = match address.is_tls {
-            false => Box::new(socket),
-            true => {
-                let host =
-                    ServerName::try_from(address.host.clone()).map_err(|e| no_answer(e.to_string()))?;
-                let tls = TlsConnector::from(Arc::new(crate::tls::trusting(None)?));
-                let connected = timeout(DIAL, tls.connect(host, socket)).await;
-                let connected =
-                    connected.map_err(|_| no_answer("it does not speak TLS: write redis://".into()))?;
-                Box::new(
-                    connected
-                        .map_err(|e| no_answer(format!("{e}; SSL_CERT_FILE names other authorities")))?,
-                )
-            }
-        };
-        let mut source = Source::over(stream, name);
-        if let Some(password) = &address.password {
-            let login = address.user.iter().chain([password]).map(|part| part.as_bytes());
-            let login: Vec<&[u8]> = std::iter::once(&b"AUTH"[..]).chain(login).collect();
-            if let Answer::Refused(why) = source.ask(&login).await? {
-                return Err(Failure::failed(format!("{} does not let us in: {why}", source.name)));
-            }
-        }
+        let mut source = Source::over(dial(address).await?, address.shown());
+        source.log_in(&address.logins).await?;
         match source.ask(&[b"PING"]).await? {
             Answer::Refused(why) => Err(Failure::failed(format!("{} answers: {why}", source.name))),
             _ => Ok(source),
         }
     }
 
-    /// Sends one command and returns its answer.
-    pub(super) async fn ask(&mut self, command: &[&[u8]]) -> Result<Answer, Failure> {
-        let mut answers = self.ask_all(&[command.to_vec()]).await?;
-        Ok(answers.pop().unwrap_or(Answer::Nothing))
+    async fn log_in(&mut self, logins: &[Vec<String>]) -> Result<(), Failure> {
+        let mut first_refusal = None;
+        for login in logins {
+            let auth: Command<'_> =
+                [&b"AUTH"[..]].into_iter().chain(login.iter().map(String::as_bytes)).collect();
+            let Answer::Refused(why) = self.ask(&auth).await? else { return Ok(()) };
+            first_refusal.get_or_insert(why);
+        }
+        first_refusal
+            .map_or(Ok(()), |why| Err(Failure::failed(format!("{} does not let us in: {why}", self.name))))
     }
 
-    /// Sends commands together. Returns their answers in order.
-    pub(super) async fn ask_all(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Answer>, Failure> {
-        let mut sent = Vec::new();
-        for command in commands {
-            sent.extend(format!("*{}\r\n", command.len()).into_bytes());
-            for part in command {
-                sent.extend(format!("${}\r\n", part.len()).into_bytes());
-                sent.extend_from_slice(part);
-                sent.extend(b"\r\n");
+    /// Switches to a database. Returns false if the server has none with this number.
+    pub(super) async fn select(&mut self, database: usize) -> Result<bool, Failure> {
+        if database != self.database {
+            let reply = self.ask(&[b"SELECT", database.to_string().as_bytes()]).await?;
+            match reply.refusal() {
+                None => self.database = database,
+                Some(why) if NO_SUCH_DATABASE.iter().any(|words| why.contains(words)) => return Ok(false),
+                Some(_) => return Err(self.cannot_go_on(&reply, &format!("SELECT {database}"))),
             }
         }
-        let broken = |name: &str, e: io::Error| {
-            Failure::failed(format!("{name} broke off: {e}; import again to go on"))
-        };
-        self.stream.write_all(&sent).await.map_err(|e| broken(&self.name, e))?;
-        self.stream.flush().await.map_err(|e| broken(&self.name, e))?;
-        let mut answers = Vec::with_capacity(commands.len());
-        for _ in commands {
-            let answer =
-                timeout(PATIENCE, self.hear()).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-            answers.push(answer.map_err(|e| broken(&self.name, e))?);
-        }
-        Ok(answers)
+        Ok(true)
     }
 
-    pub(super) fn hear(&mut self) -> Pin<Box<dyn Future<Output = io::Result<Answer>> + Send + '_>> {
+    /// Returns the failure for an unexpected reply to a command without which there is no import.
+    pub(super) fn cannot_go_on(&self, reply: &Answer, command: &str) -> Failure {
+        let advice = if reply.refusal().is_some_and(|why| why.contains("NOPERM")) {
+            format!("give its user the permissions {PERMISSIONS}")
+        } else {
+            "import again if that passes, or import a dump".to_owned()
+        };
+        Failure::failed(format!("{}: {}: {advice}", self.name, reply.complaint(command)))
+    }
+
+    /// Sends one command and returns its reply.
+    pub(super) async fn ask(&mut self, command: &[&[u8]]) -> Result<Answer, Failure> {
+        let mut replies = self.ask_all(&[command.to_vec()]).await?;
+        Ok(replies.pop().unwrap_or(Answer::Nothing))
+    }
+
+    /// Sends a pipeline. Returns one reply for each command.
+    pub(super) async fn ask_all(&mut self, commands: &[Command<'_>]) -> Result<Vec<Answer>, Failure> {
+        let replies = self.exchange(commands).await;
+        replies.map_err(|e| Failure::failed(format!("{} broke off: {e}; import again to go on", self.name)))
+    }
+
+    async fn exchange(&mut self, commands: &[Command<'_>]) -> io::Result<Vec<Answer>> {
+        let mut request = Vec::new();
+        for command in commands {
+            request.extend(format!("*{}\r\n", command.len()).into_bytes());
+            for part in command {
+                request.extend(format!("${}\r\n", part.len()).into_bytes());
+                request.extend_from_slice(part);
+                request.extend(b"\r\n");
+            }
+        }
+        timeout(REPLY_TIMEOUT, self.stream.write_all(&request)).await??;
+        timeout(REPLY_TIMEOUT, self.stream.flush()).await??;
+        let mut replies = Vec::with_capacity(commands.len());
+        for _ in commands {
+            replies.push(timeout(REPLY_TIMEOUT, self.read_reply()).await??);
+        }
+        Ok(replies)
+    }
+
+    pub(super) async fn read_reply(&mut self) -> io::Result<Answer> {
+        self.budget = Some(REPLY_BYTES_MAX);
+        let reply = self.element(0).await?;
+        Ok(if self.budget.is_some() { reply } else { Answer::TooLarge })
+    }
+
+    fn element(&mut self, depth: usize) -> Pin<Box<dyn Future<Output = io::Result<Answer>> + Send + '_>> {
         Box::pin(async move {
             let (kind, rest) = self.line().await?;
-            let odd = || io::Error::new(io::ErrorKind::InvalidData, "it does not speak as Redis does");
-            let number = || rest.parse::<i64>().map_err(|_| odd());
+            let number = || rest.parse::<i64>().map_err(|_| not_resp());
             match kind {
                 b'+' => Ok(Answer::Text(rest.into())),
                 b'-' => Ok(Answer::Refused(rest)),
                 b':' => Ok(Answer::Number(number()?)),
                 b'$' => self.bulk(number()?).await,
-                b'*' => {
+                b'*' if depth < DEPTH_MAX => {
                     let count = number()?;
                     let mut list = Vec::new();
                     for _ in 0..count {
@@ -202,15 +181,17 @@ impl Source {
                         let element = match next {
                             Some(b'$') => {
                                 let (_, bytes) = self.line().await?;
-                                self.bulk(bytes.parse().map_err(|_| odd())?).await?
+                                self.bulk(bytes.parse().map_err(|_| not_resp())?).await?
                             }
-                            _ => self.hear().await?,
+                            _ => self.element(depth + 1).await?,
                         };
-                        list.push(element);
+                        if self.budget.is_some() {
+                            list.push(element);
+                        }
                     }
                     Ok(if count < 0 { Answer::Nothing } else { Answer::List(list) })
                 }
-                _ => Err(odd()),
+                _ => Err(not_resp()),
             }
         })
     }
@@ -218,17 +199,27 @@ impl Source {
     async fn line(&mut self) -> io::Result<(u8, String)> {
         let mut line = Vec::new();
         (&mut self.stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await?;
+        self.budget = self.budget.and_then(|budget| budget.checked_sub(line.len()));
         match &line[..] {
             [kind, rest @ .., b'\r', b'\n'] => Ok((*kind, String::from_utf8_lossy(rest).into_owned())),
             [] => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it does not speak as Redis does")),
+            _ => Err(not_resp()),
         }
     }
 
     async fn bulk(&mut self, bytes: i64) -> io::Result<Answer> {
         let Ok(bytes) = usize::try_from(bytes) else { return Ok(Answer::Nothing) };
-        if bytes > ANSWER_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it sends a value that is too large"));
+        self.budget =
+            self.budget.and_then(|budget| budget.checked_sub(bytes)).filter(|_| bytes <= BULK_BYTES_MAX);
+        if self.budget.is_none() {
+            let length = bytes as u64 + 2;
+            let skipped =
+                tokio::io::copy_buf(&mut (&mut self.stream).take(length), &mut tokio::io::sink()).await?;
+            return if skipped == length {
+                Ok(Answer::TooLarge)
+            } else {
+                Err(io::ErrorKind::UnexpectedEof.into())
+            };
         }
         let mut text = vec![0; bytes + 2];
         self.stream.read_exact(&mut text).await?;
@@ -237,32 +228,53 @@ impl Source {
     }
 }
 
-const PORT: u16 = 6379;
-/// How long the server may take to greet.
-const DIAL: Duration = Duration::from_secs(10);
-/// How long it may take for an answer.
-const PATIENCE: Duration = Duration::from_secs(60);
+async fn dial(address: &Address) -> Result<Box<dyn Stream>, Failure> {
+    let unreachable = |why: String| Failure::failed(format!("{} cannot be reached: {why}", address.shown()));
+    let dialled = timeout(DIAL_TIMEOUT, TcpStream::connect((&*address.host, address.port))).await;
+    let socket = dialled.map_err(|_| unreachable("it does not answer".into()))?;
+    let socket = socket.map_err(|e| unreachable(e.to_string()))?;
+    socket.set_nodelay(true).map_err(|e| unreachable(e.to_string()))?;
+    if !address.is_tls {
+        return Ok(Box::new(socket));
+    }
+    let host = ServerName::try_from(address.host.clone()).map_err(|e| unreachable(e.to_string()))?;
+    let tls = TlsConnector::from(Arc::new(crate::tls::trusting(None)?));
+    let connected = timeout(DIAL_TIMEOUT, tls.connect(host, socket)).await;
+    let connected = connected.map_err(|_| unreachable("it does not speak TLS: write redis://".into()))?;
+    Ok(Box::new(connected.map_err(|e| unreachable(format!("{e}; SSL_CERT_FILE names other authorities")))?))
+}
+
+fn not_resp() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "it does not speak as Redis does")
+}
+
+/// The ACL rules that allow every command of an import.
+pub(super) const PERMISSIONS: &str = "~* +@read +@connection +@transaction +info +cluster|nodes";
+/// How servers refuse a SELECT of a database that they do not have.
+const NO_SUCH_DATABASE: [&str; 2] = ["DB index", "not allowed in cluster mode"];
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 256 << 10;
 const LINE_BYTES_MAX: u64 = 64 << 10;
-const ANSWER_BYTES_MAX: usize = RESP_COMMAND_BYTES_MAX;
+const BULK_BYTES_MAX: usize = COLLECTION_BYTES_MAX as usize;
+/// The largest collection fits, with what RESP adds to each of its elements.
+const REPLY_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX as usize;
+/// How deep lists may nest. The entries of a stream inside EXEC need four levels.
+const DEPTH_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn addresses_are_taken_as_people_write_them() {
-        let read = |text: &str| Address::read(text).unwrap();
-        assert_eq!(read("redis://Cache.local").shown(), "cache.local:6379");
-        assert_eq!(read("redis://[::1]:7000/").shown(), "[::1]:7000");
-        assert_eq!(read("redis://[::1]").shown(), "[::1]:6379");
-        let all = read("rediss://ann:p%40ss:word@h:1/3");
-        assert_eq!((all.is_tls, all.database), (true, Some(3)));
-        assert_eq!((all.user.as_deref(), all.password.as_deref()), (Some("ann"), Some("p@ss:word")));
-        assert_eq!(read("redis://:secret@h").user, None);
-        for bad in ["redis://", "redis://h:x", "redis://h/x", "redis://secret@"] {
-            let why = Address::read(bad).unwrap_err();
-            assert!(!why.sentence().contains("secret"), "{}", why.sentence());
-        }
+    #[tokio::test]
+    async fn a_reply_that_is_too_large_is_skipped_and_the_next_one_is_read() {
+        let large = format!("*2\r\n:-1\r\n${}\r\n", BULK_BYTES_MAX + 1).into_bytes();
+        let replies =
+            [&large[..], &vec![0; BULK_BYTES_MAX + 1], b"\r\n$4\r\nnext\r\n", &b"*1\r\n".repeat(100)]
+                .concat();
+        let mut source = Source::over(Box::new(io::Cursor::new(replies)), "test".into());
+        assert_eq!(source.read_reply().await.unwrap(), Answer::TooLarge);
+        assert_eq!(source.read_reply().await.unwrap(), Answer::Text("next".into()));
+        assert_eq!(source.read_reply().await.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -1,0 +1,177 @@
+//! `gramme import redis://`: exit code 0 means that both sides are equal, and every other exit code names what differs.
+
+mod cluster;
+mod servers;
+
+use crate::local::{Local, told};
+use serde_json::{Value as Json, json};
+use servers::{Connection, Redis, Scripted};
+
+/// Runs an import that must end with this exit code, and returns its report.
+fn import(gramme: &Local, arguments: &[&str], code: i32) -> Json {
+    let output = gramme.run(0, &[&["import", "--json"], arguments].concat(), b"");
+    assert_eq!(output.status.code(), Some(code), "{}", told(&output));
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", told(&output)))
+}
+
+/// Runs an import that must fail, and returns what it prints to stderr.
+fn complaints(gramme: &Local, arguments: &[&str]) -> String {
+    let output = gramme.run(0, &[&["import"], arguments].concat(), b"");
+    assert!(!output.status.success(), "{}", told(&output));
+    String::from_utf8(output.stderr).unwrap()
+}
+
+fn keys(list: &Json) -> Vec<&str> {
+    let mut keys: Vec<&str> =
+        list.as_array().unwrap().iter().map(|key| key["key"].as_str().unwrap()).collect();
+    keys.sort_unstable();
+    keys
+}
+
+fn connect(gramme: &Local, node: u16) -> Connection {
+    Connection::open(gramme.port + 10 * node + 1)
+}
+
+/// The ACL rules that the manual recommends.
+fn documented_permissions() -> &'static str {
+    let manual = include_str!("../../../../../docs/moving-from-redis.md");
+    manual.lines().find_map(|line| line.strip_prefix("ACL SETUSER import on >PASSWORD ")).unwrap()
+}
+
+#[test]
+fn a_refused_command_is_either_not_needed_or_reported_in_the_words_of_the_server() {
+    let (gramme, mut redis) = (Local::start(1), Redis::start(&[]));
+    redis.client.run("SET text 1; HSET hash f v; SELECT 9; XADD stream 1-1 f v");
+    let url = redis.url().replace("//", "//import:pw@");
+    let mut allow = |rules: &str| {
+        redis.client.run(&format!("ACL SETUSER import reset on >pw {} {rules}", documented_permissions()));
+    };
+    allow("-info -memory");
+    let report = import(&gramme, &[&url], 0);
+    assert_eq!((&report["brought"], &report["equal"]), (&json!(3), &json!(true)), "{report:#}");
+    assert!(report["remarks"][0].as_str().unwrap().contains("refuses MEMORY USAGE (NOPERM"), "{report:#}");
+    for (rules, expected) in [
+        ("-ping", "NOPERM"),
+        ("-select", "refuses SELECT 9 (NOPERM"),
+        ("-info -select", "refuses SELECT 1 (NOPERM"),
+        ("-scan", "refuses SCAN (NOPERM"),
+        ("-type", "text: the server refuses TYPE (NOPERM"),
+        ("resetkeys ~h*", "text: the server refuses TYPE (NOPERM"),
+        ("-multi", documented_permissions()),
+        ("-exec", "refuses EXEC (EXECABORT"),
+        ("-pttl", "hash: the server refuses PTTL (NOPERM"),
+        ("-hgetall", "hash: the server refuses HGETALL (NOPERM"),
+        ("-xinfo", "stream (database 9): the server refuses XINFO (NOPERM"),
+    ] {
+        allow(rules);
+        let complaints = complaints(&gramme, &[&url]);
+        assert!(complaints.contains(expected), "{rules}: {complaints}");
+    }
+    allow("");
+    assert_eq!(import(&gramme, &[&url], 0)["same"], 3, "no refusal has deleted a key");
+}
+
+#[test]
+fn databases_that_gramme_lacks_are_reported_also_without_info() {
+    let gramme = Local::start(1);
+    let mut redis = Redis::start(&["--databases", "20", "--rename-command", "INFO", ""]);
+    redis.client.run("SET near 1; SELECT 18; SET far 1; CONFIG SET requirepass a/b=");
+    let report = import(&gramme, &[&redis.url().replace("redis://", "valkey://a/b=@")], 1);
+    assert_eq!(report["brought"], 1);
+    assert_eq!(report["reasons"], json!(["database 18: Gramme has only the databases 0 to 15"]));
+    assert!(complaints(&gramme, &[&redis.url()["redis://".len()..]]).contains("write redis://HOST:PORT"));
+}
+
+const ONE_KEY: [(&str, &str); 3] =
+    [("SCAN", "*2|+0|*1|+k"), ("MEMORY", ":50"), ("INFO", "$24|# Keyspace|db0:keys=1|")];
+
+#[test]
+fn a_key_in_its_last_millisecond_is_gone_and_so_is_its_earlier_copy() {
+    let (gramme, source) = (Local::start(1), Scripted::new());
+    let with_ttl =
+        |ttl| source.serve(&[&ONE_KEY[..], &[("TYPE", "+string"), ("GET", "+v"), ("PTTL", ttl)]].concat());
+    assert_eq!(import(&gramme, &[&with_ttl(":0")], 0)["brought"], 0);
+    assert_eq!(import(&gramme, &[&with_ttl(":-1")], 0)["brought"], 1);
+    assert_eq!(import(&gramme, &[&with_ttl(":0"), "--allow-empty"], 0)["deleted"], 1);
+    assert_eq!(connect(&gramme, 0).ask("EXISTS k"), 0);
+}
+
+#[test]
+fn hashes_whose_fields_expire_are_named() {
+    let (gramme, source) = (Local::start(1), Scripted::new());
+    let hash = [("TYPE", "+hash"), ("HGETALL", "*4|+a|+1|+b|+2"), ("PTTL", ":-1")];
+    let with_ttls = |ttls| source.serve(&[&ONE_KEY[..], &hash, &[("HPTTL k FIELDS 2 a b", ttls)]].concat());
+    import(&gramme, &[&with_ttls("*2|:-1|:-1")], 0);
+    assert_eq!(keys(&import(&gramme, &[&with_ttls("*2|:-1|:9000")], 1)["field_ttls_keys"]), ["k"]);
+    assert_eq!(import(&gramme, &[&with_ttls("*2|:-1|:9000"), "--accept", "field-ttls"], 0)["equal"], false);
+    assert!(
+        complaints(&gramme, &[&with_ttls("-NOPERM no")]).contains("k: the server refuses HPTTL (NOPERM no)")
+    );
+}
+
+#[test]
+fn keys_that_are_too_large_are_named_and_the_others_come() {
+    let (gramme, mut redis) = (Local::start(1), Redis::start(&[]));
+    redis.client.run(&format!("SETBIT bitmap 600000000 1; SET {} 1; MSET a 1 b 2 c 3", "k".repeat(5000)));
+    let complaints = complaints(&gramme, &[&redis.url()]);
+    assert!(
+        complaints.contains("bitmap: it is larger") && complaints.contains("this one has 5000"),
+        "{complaints}"
+    );
+    assert!(complaints.len() < 500, "{complaints}");
+    assert_eq!(connect(&gramme, 0).ask("MGET a b c"), json!(["1", "2", "3"]));
+}
+
+#[test]
+fn streams_keep_their_last_id_from_a_server_and_from_its_dump() {
+    let mut redis = Redis::start(&[]);
+    redis.client.run("XADD cut 5-0 f 1; XADD cut 9-0 f 2; XDEL cut 9-0; XADD empty MAXLEN 0 9-0 f 1");
+    redis.client.run("XGROUP CREATE new workers $ MKSTREAM; SAVE");
+    let dump = redis.dir.path().join("dump.rdb");
+    for source in [&*redis.url(), dump.to_str().unwrap()] {
+        let gramme = Local::start(1);
+        assert_eq!(keys(&import(&gramme, &[source], 1)["groups_keys"]), ["new"]);
+        assert_eq!(import(&gramme, &[&redis.url(), "--accept", "groups"], 0)["same"], 3);
+        let mut here = connect(&gramme, 0);
+        for (stream, length) in [("cut", 1), ("empty", 0)] {
+            assert_eq!(here.ask(&format!("XLEN {stream}")), length);
+            assert!(here.text(&format!("XADD {stream} 6-0 f 3")).contains("equal or smaller"));
+            assert_eq!(here.ask(&format!("XADD {stream} 9-* f 3")), "9-1");
+        }
+        assert_eq!((here.ask("TYPE new"), here.ask("XLEN new")), (json!("stream"), json!(0)));
+    }
+}
+
+#[test]
+fn a_drained_database_and_keys_written_here_fail_the_import_until_the_user_decides() {
+    let (gramme, mut redis) = (Local::start(3), Redis::start(&[]));
+    let url = redis.url();
+    redis.client.run("SET shared there; SELECT 1; RPUSH jobs pay-1");
+    import(&gramme, &[&url], 0);
+    redis.client.run("LPOP jobs");
+    let drained = complaints(&gramme, &[&url]);
+    assert!(drained.contains("  jobs (database 1)\n") && drained.contains("add --allow-empty"), "{drained}");
+    let gramme = gramme.restart();
+    assert_eq!(import(&gramme, &[&url, "--allow-empty"], 0)["deleted"], 1);
+
+    // More keys than one reply of a node names.
+    let many: String = (0..150).map(|number| format!(" own-{number} 1")).collect();
+    connect(&gramme, 1).run(&format!("MSET shared here{many}"));
+    let report = import(&gramme, &[&url, "--allow-empty"], 1);
+    assert_eq!((keys(&report["kept_keys"]), keys(&report["extra_keys"]).len()), (vec!["shared"], 150));
+    assert!(complaints(&gramme, &[&url]).ends_with("add --accept kept,extra\n"));
+    import(&gramme, &[&url, "--accept", "kept,extra"], 0);
+    assert_eq!(connect(&gramme, 2).ask("MGET shared own-149"), json!(["here", "1"]));
+}
+
+#[test]
+fn after_a_failover_the_earlier_address_hands_its_keys_on() {
+    let (gramme, mut old, mut new) = (Local::start(1), Redis::start(&[]), Redis::start(&[]));
+    old.client.run("MSET changed old deleted old");
+    new.client.run("SET changed new");
+    import(&gramme, &[&old.url()], 0);
+    let report = import(&gramme, &[&new.url()], 1);
+    assert_eq!((keys(&report["kept_keys"]), keys(&report["extra_keys"])), (vec!["changed"], vec!["deleted"]));
+    import(&gramme, &[&new.url(), "--from", &old.url()], 0);
+    assert_eq!(connect(&gramme, 0).ask("MGET changed deleted"), json!(["new", null]));
+}
