@@ -1,7 +1,7 @@
 //! The freed blocks that a thread keeps, one list for each class of sizes. A block that another thread has allocated may be
 //! kept too: mimalloc frees a block on any thread.
 
-use libmimalloc_sys as mi;
+use crate::{free, usage};
 use std::cell::Cell;
 use std::ptr::null_mut;
 
@@ -38,10 +38,11 @@ impl Drop for End {
         for class in 0..CLASSES {
             while let Some(block) = take(class) {
                 // SAFETY: nobody uses a kept block.
-                unsafe { mi::mi_free(block.cast()) }
+                unsafe { free(block, size_of(class)) }
             }
         }
         LISTS.with(|lists| lists.iter().for_each(|list| list.set(CLOSED)));
+        usage::set_batching(false);
     }
 }
 
@@ -100,7 +101,11 @@ pub(crate) unsafe fn keep(class: usize, block: *mut u8) {
 unsafe fn keep_or_free(class: usize, block: *mut u8) {
     // SAFETY: as the caller promises.
     unsafe {
-        if !HAS_FREED.replace(true) && opens_lists() { keep(class, block) } else { mi::mi_free(block.cast()) }
+        if !HAS_FREED.replace(true) && opens_lists() {
+            keep(class, block)
+        } else {
+            free(block, size_of(class))
+        }
     }
 }
 
@@ -110,6 +115,7 @@ fn opens_lists() -> bool {
     let is_noted = END.try_with(|_| ()).is_ok();
     if is_noted {
         LISTS.with(|lists| lists.iter().for_each(|list| list.set(List { bytes: 0, ..CLOSED })));
+        usage::set_batching(true);
     }
     is_noted
 }

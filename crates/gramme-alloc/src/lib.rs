@@ -2,17 +2,24 @@
 //!
 //! mimalloc hands out a freed block again only after all others of its page, so by then the block has left the processor's
 //! cache. A request allocates and frees many small blocks. So each thread keeps some that it has freed, for each size, and
-//! hands out the last one first ([`kept`]).
+//! hands out the last one first (`kept`).
 //!
 //! The crate `mimalloc` makes mimalloc the allocator without unsafe code of ours, but asks for an aligned block each time.
 //! For most sizes mimalloc 3 then takes a larger block than the size needs, and more time. A plain block has the alignment
 //! that nearly all types need, so this crate asks for an aligned one only for the others.
+//!
+//! It also counts the bytes in use ([`allocated_bytes`]), by which a node keeps to its memory limit.
 //!
 //! Unsafe code: [`GlobalAlloc`] is an unsafe trait, the functions of mimalloc are foreign ones, and a kept block holds the
 //! address of the next one.
 #![allow(unsafe_code, reason = "see the crate's documentation")]
 
 mod kept;
+mod system;
+mod usage;
+
+pub use system::{release_free_pages, save_address_space};
+pub use usage::allocated_bytes;
 
 use libmimalloc_sys as mi;
 use std::alloc::{GlobalAlloc, Layout};
@@ -46,7 +53,7 @@ unsafe impl GlobalAlloc for Mimalloc {
                 None => mi::mi_malloc_aligned(size, align),
             }
         };
-        block.cast()
+        usage::allocated(block, size)
     }
 
     #[inline]
@@ -60,7 +67,7 @@ unsafe impl GlobalAlloc for Mimalloc {
                 None => mi::mi_zalloc_aligned(size, align),
             }
         };
-        block.cast()
+        usage::allocated(block, size)
     }
 
     #[inline]
@@ -69,7 +76,7 @@ unsafe impl GlobalAlloc for Mimalloc {
         unsafe {
             match kept::class_of(layout.size(), layout.align()) {
                 Some(class) => kept::keep(class, block),
-                None => mi::mi_free(block.cast()),
+                None => free(block, layout.size()),
             }
         }
     }
@@ -89,8 +96,23 @@ unsafe impl GlobalAlloc for Mimalloc {
                 None => mi::mi_realloc_aligned(block.cast(), size, align),
             }
         };
-        moved.cast()
+        if !moved.is_null() {
+            usage::freed(layout.size());
+        }
+        usage::allocated(moved, size)
     }
+}
+
+/// Gives a block that was allocated with this size back to mimalloc.
+///
+/// # Safety
+///
+/// The block comes from mimalloc, and nobody uses it any more.
+#[inline]
+unsafe fn free(block: *mut u8, size: usize) {
+    usage::freed(size);
+    // SAFETY: as the caller promises.
+    unsafe { mi::mi_free(block.cast()) }
 }
 
 #[cfg(test)]

@@ -71,3 +71,26 @@ fn a_thread_that_ends_frees_what_it_kept() {
     let grown = resident().saturating_sub(before);
     assert!(grown < 25_000, "{grown} pages more after 300 threads that each freed 2 MB");
 }
+
+#[test]
+fn a_block_counts_as_much_as_mimalloc_takes_for_it() {
+    unsafe extern "C" {
+        safe fn mi_good_size(size: usize) -> usize;
+    }
+    for size in (1..=4096).map(|n| n * 16).chain([200_000, 512 << 10]) {
+        assert_eq!(usage::block_bytes(size), mi_good_size(size), "{size} bytes");
+        assert_eq!(usage::block_bytes(size - 15), usage::block_bytes(size), "a kept block serves both sizes");
+    }
+}
+
+/// Other tests allocate some megabytes meanwhile. The blocks here are never written, so they take no RAM.
+#[test]
+fn the_count_follows_blocks_that_are_allocated_grown_and_freed() {
+    let gib = || (allocated_bytes() + (1 << 29)) >> 30;
+    let mut blocks: Vec<Vec<u8>> = (0..64).map(|_| Vec::with_capacity(16)).collect();
+    assert_eq!(gib(), 0);
+    blocks.iter_mut().for_each(|block| block.reserve_exact(16 << 20));
+    assert_eq!(gib(), 1);
+    std::thread::spawn(move || drop(blocks)).join().expect("it ends");
+    assert_eq!(gib(), 0);
+}
