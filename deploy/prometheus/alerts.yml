@@ -59,6 +59,26 @@ groups:
             Below storage.reserve_mb the node takes only deletes, and other nodes take the rest. Delete what you can spare
             or enlarge the disk, and it takes all writes again. To spread the data over more nodes, add one with `gramme cluster init --add`.
 
+      - alert: GrammeMemoryLow
+        expr: gramme_memory_used_bytes / gramme_memory_limit_bytes > 0.75 unless gramme_memory_full == 1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit"
+          description: >-
+            At 90 % the node refuses writes that need more memory. Nothing is evicted. Delete keys, raise storage.memory_mb
+            or the container's limit, or add a node with `gramme cluster init --add`.
+
+      - alert: GrammeMemoryFull
+        expr: max_over_time(gramme_memory_full[2m]) == 1
+        for: 3m
+        labels: { severity: page }
+        annotations:
+          summary: "The memory of {{ $labels.instance }} is full"
+          description: >-
+            The node refuses writes that need more memory, and serves reads and deletes. Delete keys, or restart it with more
+            memory, and it takes all writes again. `gramme status` says what sets its limit.
+
       - alert: GrammeHintsRefused
         expr: sum by (job, instance) (increase(gramme_events_total{event="hints_full"}[10m])) > 0
         labels: { severity: page }

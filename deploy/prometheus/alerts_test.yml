@@ -13,6 +13,9 @@ tests:
       - { series: 'gramme_disk_bytes{job="g", instance="n1"}', values: "100e9x120" }
       - { series: 'gramme_disk_free_bytes{job="g", instance="n1"}', values: "60e9-1e6x120" }
       - { series: 'gramme_disk_reserve_bytes{job="g", instance="n1"}', values: "268435456x120" }
+      - { series: 'gramme_memory_used_bytes{job="g", instance="n1"}', values: "7e8x120" }
+      - { series: 'gramme_memory_limit_bytes{job="g", instance="n1"}', values: "1e9x120" }
+      - { series: 'gramme_memory_full{job="g", instance="n1"}', values: "0x120" }
       - { series: 'gramme_damaged_rows{job="g", instance="n1", shard="0"}', values: "0x120" }
       - { series: 'gramme_events_total{job="g", instance="n1", event="hints_full"}', values: "7x120" }
       - { series: 'gramme_certificate_remaining_seconds{job="g", instance="n1"}', values: "2600000-60x120" }
@@ -25,6 +28,8 @@ tests:
       - { eval_time: 2h, alertname: GrammeMemberDown }
       - { eval_time: 2h, alertname: GrammeNotSeen }
       - { eval_time: 2h, alertname: GrammeDiskFills }
+      - { eval_time: 2h, alertname: GrammeMemoryLow }
+      - { eval_time: 2h, alertname: GrammeMemoryFull }
       - { eval_time: 2h, alertname: GrammeHintsRefused }
       - { eval_time: 2h, alertname: GrammeRowsDamaged }
       - { eval_time: 2h, alertname: GrammeCertificateEnds }
@@ -40,6 +45,12 @@ tests:
       - { series: 'gramme_disk_bytes{job="g", instance="n1"}', values: "100e9x120" }
       - { series: 'gramme_disk_free_bytes{job="g", instance="n1"}', values: "12e9-50e6x120" }
       - { series: 'gramme_disk_reserve_bytes{job="g", instance="n1"}', values: "268435456x120" }
+      - { series: 'gramme_memory_used_bytes{job="g", instance="n1"}', values: "8e8x120" }
+      - { series: 'gramme_memory_limit_bytes{job="g", instance="n1"}', values: "1e9x120" }
+      - { series: 'gramme_memory_full{job="g", instance="n1"}', values: "0x120" }
+      - { series: 'gramme_memory_used_bytes{job="g", instance="n2"}', values: "9.1e8x120" }
+      - { series: 'gramme_memory_limit_bytes{job="g", instance="n2"}', values: "1e9x120" }
+      - { series: 'gramme_memory_full{job="g", instance="n2"}', values: "1x120" }
       - { series: 'gramme_damaged_rows{job="g", instance="n1", shard="0"}', values: "2x120" }
       - { series: 'gramme_events_total{job="g", instance="n1", event="hints_full"}', values: "0+1x120" }
       # A node of a release that does not tell the whole life, and a certificate of a day that nobody renews.
@@ -54,6 +65,8 @@ tests:
           - { labels: '{alertname="GrammeNodeNotReady"}', value: 1 }
           - { labels: '{alertname="GrammeMemberDown"}', value: 1 }
           - { labels: '{alertname="GrammeDiskFills"}', value: 1 }
+          - { labels: '{alertname="GrammeMemoryLow"}', value: 1 }
+          - { labels: '{alertname="GrammeMemoryFull"}', value: 1 }
           - { labels: '{alertname="GrammeHintsRefused"}', value: 1 }
           - { labels: '{alertname="GrammeRowsDamaged"}', value: 1 }
           - { labels: '{alertname="GrammeCertificateEnds"}', value: 2 }

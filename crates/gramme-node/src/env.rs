@@ -7,6 +7,7 @@
 use crate::clocks::Clocks;
 use crate::data_state::DataState;
 use crate::live::{NewLayouts, SwitchReport};
+use crate::memory::Memory;
 use crate::probe::Probe;
 use gramme_core::bucket::Buckets;
 use gramme_core::gossip::user::User;
@@ -218,6 +219,11 @@ impl Env {
         self.runtime.engine()
     }
 
+    /// See [`Runtime::memory`].
+    pub fn memory(&self) -> Memory {
+        self.runtime.memory()
+    }
+
     /// See [`Runtime::ring_is`].
     pub fn ring_is(&self, ring: Arc<Ring>) {
         self.runtime.ring_is(ring);
@@ -267,6 +273,11 @@ pub trait Runtime: 'static {
 
     /// The storage engine that this node uses.
     fn engine(&self) -> &dyn AnyEngine;
+
+    /// The memory of the process. Every write asks for it, so it must be cheap.
+    fn memory(&self) -> Memory {
+        Memory::UNLIMITED
+    }
 
     /// Tells the runtime which layouts this node uses from now on, and which nodes may be its peers. Only shard 0
     /// calls this, at its start and at every change.

@@ -26,6 +26,7 @@ pub mod env;
 mod front;
 mod heal;
 mod live;
+mod memory;
 mod peers;
 pub mod probe;
 mod replica;
@@ -38,6 +39,7 @@ mod window;
 
 pub use data_state::DataState;
 pub use env::{Accounts, Env, Event, Fact, Mono, Peer, Ring, Runtime};
+pub use memory::{Memory, MemoryLimits, Pressure};
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};
 pub use shard::{Node, Options, Upkeep};

@@ -6,6 +6,7 @@
 //! reads no clock.
 
 mod change;
+mod memory;
 mod outages;
 mod problems;
 mod verdict;
@@ -59,7 +60,7 @@ impl State {
         };
         if says["store"]["broken"].is_string() {
             State::Broken
-        } else if says["store"]["full"] == true {
+        } else if says["store"]["full"] == true || memory::is_full(says) {
             State::Full
         } else if says["node"]["draining"] == true {
             State::Stopping

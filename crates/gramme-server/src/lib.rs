@@ -1,11 +1,11 @@
 //! The threads and sockets around [`gramme_node`], whose code uses neither.
 //!
 //! Reading order: [`settings`] (what an operator chooses), [`cluster_file`] and [`identity`] (which node this is),
-//! [`run`] and [`shard`] (the threads and what they own), [`tokio_env`] and [`peers`] (the clock, network and disk that
-//! a shard uses), [`doors`] (HTTP and RESP), [`health`] (what is wrong, and what to do), [`metrics`] and [`logs`].
+//! [`run`] and `shard` (the threads and what they own), `tokio_env` and `peers` (the clock, network and disk that
+//! a shard uses), `doors` (HTTP and RESP), `health` (what is wrong, and what to do), `metrics` and [`logs`].
 //!
 //! Invariant: only a shard's own thread touches its state. Everything that other threads send it goes through its
-//! [`mailbox`], in batches.
+//! `mailbox`, in batches.
 #![forbid(unsafe_code)]
 
 pub mod cluster_file;
@@ -30,6 +30,7 @@ mod keys;
 pub mod load;
 pub mod logs;
 mod mailbox;
+mod memory;
 mod metrics;
 mod outage;
 mod peers;

@@ -15,7 +15,6 @@ mod standing;
 mod text;
 
 pub(crate) use labels::{Op, RequestResult};
-pub(crate) use standing::memory;
 pub(crate) use text::Format;
 
 use crate::mailbox::Door;

@@ -12,8 +12,8 @@ use crate::peers::Absence;
 use crate::service::Service;
 use gramme_core::NodeId;
 use gramme_core::limits::BEGIN_WITHOUT_MS;
-use gramme_node::DataState;
 use gramme_node::request::{Health, Status};
+use gramme_node::{DataState, Pressure};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -82,7 +82,11 @@ pub(crate) async fn look(service: &Service) -> Readiness {
             shards.len() == service.shards.count(),
             format!("{} of {} answer", shards.len(), service.shards.count()),
         ),
-        ("store", broken.is_none(), broken.unwrap_or_else(|| store_word(&shards).into())),
+        (
+            "store",
+            broken.is_none(),
+            broken.unwrap_or_else(|| store_word(&shards, service.memory.read().pressure).into()),
+        ),
         ("quorum", has_quorum || is_first, word),
         ("serving", !service.is_draining() && !presence.is_leaving(), "not shutting down".into()),
     ];
@@ -121,9 +125,11 @@ fn quorum(shards: &[Status], reachable: usize, needed: usize) -> (bool, String) 
 }
 
 /// Returns the explanation for a store that has not failed.
-fn store_word(shards: &[Status]) -> &'static str {
+fn store_word(shards: &[Status], memory: Pressure) -> &'static str {
     if shards.iter().any(|shard| shard.full) {
         "the disk has no room: only reads and deletes go on"
+    } else if memory >= Pressure::Full {
+        "the memory is full: only reads and deletes go on"
     } else {
         "it takes writes"
     }

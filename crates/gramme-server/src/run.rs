@@ -15,6 +15,7 @@ mod place;
 mod signals;
 mod sockets;
 
+pub use crate::memory::Heap;
 pub use error::RunError;
 pub use sockets::{Addresses, Sockets};
 
@@ -24,6 +25,7 @@ use crate::files;
 use crate::host_report::HostReport;
 use crate::identity::Identity;
 use crate::mailbox::{Door, Letter, Shards};
+use crate::memory::MemoryGauge;
 use crate::metrics::Metrics;
 use crate::peers::{ClusterState, Presence};
 use crate::service::Service;
@@ -64,8 +66,12 @@ pub struct Server {
 }
 
 /// Runs a server until SIGTERM or SIGINT, then drains it, after it has served for `server.drain_seconds` more. A second
-/// signal ends that time. Calls `ready` once the server's doors are open.
-pub fn run(settings: Settings, ready: impl FnOnce(Addresses)) -> Result<(), RunError> {
+/// signal ends that time. Calls `ready` once the server's doors are open. For `heap`, see [`Server::start_on`].
+pub fn run(
+    settings: Settings,
+    heap: Option<Arc<dyn Heap>>,
+    ready: impl FnOnce(Addresses),
+) -> Result<(), RunError> {
     files::raise().map_err(RunError::Start)?;
     let runtime = runtime()?;
     // The process catches signals before the doors open, so that a signal after that never ends it without draining.
@@ -75,7 +81,7 @@ pub fn run(settings: Settings, ready: impl FnOnce(Addresses)) -> Result<(), RunE
     let sockets = Sockets::bind(&settings)?;
     let directory = settings.data_dir.clone();
     let notice = Duration::from_secs(settings.drain_seconds.into());
-    let server = Server::start(settings, sockets)?;
+    let server = Server::start_on(heap, settings, sockets)?;
     ready(server.addresses());
     let failed = runtime.block_on(async {
         let leave = async {
@@ -118,6 +124,16 @@ fn end_anyhow(error: RunError) {
 impl Server {
     /// Starts a server on sockets that listen already. The doors of the server are open when this returns.
     pub fn start(settings: Settings, sockets: Sockets) -> Result<Server, RunError> {
+        Server::start_on(None, settings, sockets)
+    }
+
+    /// Like [`Server::start`], for a program whose allocator tells how much memory is in use. Without `heap`, the resident
+    /// memory of the process counts against the memory limit.
+    pub fn start_on(
+        heap: Option<Arc<dyn Heap>>,
+        settings: Settings,
+        sockets: Sockets,
+    ) -> Result<Server, RunError> {
         let start = crate::tokio_env::boot_time();
         let files_max = files::raise().map_err(RunError::Start)?;
         let warnings = settings.check().map_err(RunError::Settings)?;
@@ -141,7 +157,8 @@ impl Server {
             return Err(stranger());
         }
         let opening = Opening::begin(&sockets, tls.as_ref(), files_max)?;
-        let store = Store::open(&settings, files_max).map_err(RunError::Store)?;
+        let memory = MemoryGauge::new(&settings, heap);
+        let store = Store::open(&settings, files_max, memory.budget.cache_bytes).map_err(RunError::Store)?;
         let members: Vec<NodeId> = file.layout.members().iter().map(|member| member.id).collect();
         let identity = runtime()?.block_on(async {
             // A node that neither the cluster file nor its settings allow to start may have joined the cluster earlier.
@@ -204,11 +221,12 @@ impl Server {
             place,
             HostReport::new(&settings, warnings, tls),
             files_max,
+            memory,
         );
         let (presence, places) = (service.cluster.presence.clone(), service.places.clone());
         let mut server = Server { addresses, phase, shards, store, presence, places, threads: Vec::new() };
         let cache_bytes =
-            server.store.record_cache_bytes(settings.cache_mb as usize * (1 << 20)) / settings.shards;
+            server.store.record_cache_bytes(service.memory.budget.cache_bytes) / settings.shards;
         let upkeep = Upkeep {
             audit_ms: u64::from(settings.audit_seconds) * 1000,
             scrub_ms: u64::from(settings.scrub_hours) * 60 * 60 * 1000,
@@ -325,7 +343,14 @@ impl Server {
         service.places.measure();
         say_how_many(&service);
         let runtime = runtime()?;
-        self.spawn("gramme-doors".into(), move || runtime.block_on(deal(service, sockets)))
+        let memory = service.memory.clone();
+        let serve = async move {
+            tokio::select! {
+                () = deal(service, sockets) => {}
+                () = memory.monitor() => {}
+            }
+        };
+        self.spawn("gramme-doors".into(), move || runtime.block_on(serve))
     }
 
     fn spawn(&mut self, name: String, body: impl FnOnce() + Send + 'static) -> Result<(), RunError> {

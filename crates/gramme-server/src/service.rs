@@ -6,6 +6,7 @@ use crate::host_report::HostReport;
 use crate::keys::databases;
 use crate::load::Load;
 use crate::mailbox::{Door, Shards};
+use crate::memory::MemoryGauge;
 use crate::metrics::Metrics;
 use crate::peers::ClusterState;
 use crate::run::{Addresses, Phase};
@@ -62,6 +63,7 @@ pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) place: Place,
     pub(crate) host: HostReport,
+    pub(crate) memory: Arc<MemoryGauge>,
     pub(crate) load: Load,
     pub(crate) started: Instant,
     pub(crate) overview: http::Overview,
@@ -92,6 +94,7 @@ impl Service {
         place: Place,
         host: HostReport,
         files_max: usize,
+        memory: Arc<MemoryGauge>,
     ) -> Arc<Service> {
         let load = Load::new(cluster.first.partitions(), shards.count());
         Arc::new(Service {
@@ -111,7 +114,8 @@ impl Service {
             places: ConnectionLimit::new(files_max),
             redis: resp::Shared::default(),
             openings: databases::Openings::default(),
-            rooms: MemoryLimit::new(),
+            rooms: MemoryLimit::new(memory.budget.arriving_bytes(), memory.budget.turn_bytes()),
+            memory,
             changes_of_users: tokio::sync::Mutex::default(),
             refusals: Refusals::default(),
         })

@@ -32,8 +32,12 @@ pub struct Settings {
     /// The directory in which this node stores everything.
     pub data_dir: PathBuf,
     pub engine: EngineKind,
-    /// Memory for caches, in MiB: one half for decoded records, one half for table blocks.
-    pub cache_mb: u32,
+    /// The memory limit, in MiB. If it is `None`, the limit follows from what the system allows.
+    pub memory_mb: Option<u32>,
+    /// How many nodes share the memory of this machine and its cgroup. No key sets it: `gramme dev` does.
+    pub nodes_on_machine: u32,
+    /// Memory for caches of decoded records and table blocks, in MiB. If it is `None`, it follows from the memory limit.
+    pub cache_mb: Option<u32>,
     /// Free space that the disk must keep, in MiB. Below it the node refuses writes, and still serves reads.
     pub reserve_mb: u32,
     /// The most disk space that hints for other nodes may take, in MiB.

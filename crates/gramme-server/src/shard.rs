@@ -71,6 +71,7 @@ async fn live(plan: Plan) {
     let store = service.store.clone();
     let cluster = service.cluster.clone();
     let links = Links::new(inbox.clone(), (index == 0).then(|| cluster.clone()));
+    links.limit_queues(service.memory.budget.peer_queue_bytes());
     let env = TokioEnv::new(
         start,
         index,
@@ -79,6 +80,7 @@ async fn live(plan: Plan) {
         inbox.clone(),
         links.clone(),
         store,
+        service.memory.clone(),
         metrics.clone(),
     );
     let (store, directory) = {

@@ -23,9 +23,14 @@ pub(crate) enum Store {
 
 impl Store {
     /// Opens the store in the data directory, or an empty one in memory. A directory that has a store already opens with
-    /// the engine that wrote it, whatever the settings say. `files_max` is how many files this process may have open.
+    /// the engine that wrote it, whatever the settings say. `files_max` is how many files this process may have open,
+    /// and `cache_bytes` the memory for all caches.
     /// Blocks. Logs what a crash has cut off the journals.
-    pub(crate) fn open(settings: &Settings, files_max: usize) -> Result<Store, OpenError> {
+    pub(crate) fn open(
+        settings: &Settings,
+        files_max: usize,
+        cache_bytes: usize,
+    ) -> Result<Store, OpenError> {
         let wanted = match settings.engine {
             EngineKind::Memory => return Ok(Store::Memory(MemoryEngine::new())),
             EngineKind::Fjall => Kind::Fjall,
@@ -48,7 +53,7 @@ impl Store {
             return Ok(Store::Log(engine));
         }
         let mut options = FjallOptions::new(&settings.data_dir);
-        options.cache_bytes = (u64::from(settings.cache_mb) << 20) / 2;
+        options.cache_bytes = cache_bytes as u64 / 2;
         options.reserve_bytes = reserve_bytes;
         options.open_tables_max = files::for_tables(files_max).min(options.open_tables_max);
         let engine = FjallEngine::open(options)?;

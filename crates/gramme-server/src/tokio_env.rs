@@ -4,6 +4,7 @@
 
 use crate::inbox::Inbox;
 use crate::mailbox::Shards;
+use crate::memory::MemoryGauge;
 use crate::metrics::ShardMetrics;
 use crate::peers::{ClusterState, Links};
 use crate::random::Random;
@@ -12,7 +13,7 @@ use gramme_core::NodeId;
 use gramme_core::limits::BEGIN_WITHOUT_MS;
 use gramme_node::data_state::Hearsay;
 use gramme_node::env::Task;
-use gramme_node::{Accounts, Event, Fact, Mono, Probe, Ring, Runtime};
+use gramme_node::{Accounts, Event, Fact, Memory, Mono, Probe, Ring, Runtime};
 use gramme_storage::AnyEngine;
 use gramme_wire::Message;
 use std::rc::Rc;
@@ -30,6 +31,7 @@ pub(crate) struct TokioEnv {
     inbox: Rc<Inbox>,
     links: Rc<Links>,
     store: Store,
+    memory: Arc<MemoryGauge>,
     metrics: Rc<ShardMetrics>,
     random: Random,
 }
@@ -45,9 +47,21 @@ impl TokioEnv {
         inbox: Rc<Inbox>,
         links: Rc<Links>,
         store: Store,
+        memory: Arc<MemoryGauge>,
         metrics: Rc<ShardMetrics>,
     ) -> TokioEnv {
-        TokioEnv { start, shard, shards, cluster, inbox, links, store, metrics, random: Random::default() }
+        TokioEnv {
+            start,
+            shard,
+            shards,
+            cluster,
+            inbox,
+            links,
+            store,
+            memory,
+            metrics,
+            random: Random::default(),
+        }
     }
 }
 
@@ -93,6 +107,10 @@ impl Runtime for TokioEnv {
 
     fn engine(&self) -> &dyn AnyEngine {
         &self.store
+    }
+
+    fn memory(&self) -> Memory {
+        self.memory.read()
     }
 
     fn ring_is(&self, ring: Arc<Ring>) {

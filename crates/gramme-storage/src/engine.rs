@@ -134,6 +134,8 @@ pub enum EngineError {
     /// The disk has no space left, not even in the engine's reserve. The engine has not applied the batch, and still
     /// answers reads.
     Full,
+    /// The node has too little memory for this. Nothing was changed; the text is a whole sentence for clients.
+    OutOfMemory(String),
     /// Too many requests wait for this engine. It has read or written nothing: try again later.
     Busy,
     /// The engine cannot store such a row, and has written nothing; the text says why.
@@ -154,6 +156,7 @@ impl fmt::Display for EngineError {
             EngineError::Full => {
                 write!(f, "this node's disk has no space left: delete what you can spare, or make room on it")
             }
+            EngineError::OutOfMemory(sentence) => f.write_str(sentence),
             EngineError::Busy => write!(f, "too many operations wait for the disk: try again later"),
             EngineError::Refused(cause) => write!(f, "the store cannot hold this row: {cause}"),
             EngineError::Poisoned(cause) => {

@@ -39,6 +39,8 @@ pub enum ProtocolError {
     UnbalancedQuotes,
     /// All arguments of a command together are too large.
     CommandBytes,
+    /// The command has more than so many bytes, for which the node has too little memory.
+    Unaffordable(usize),
 }
 
 impl fmt::Display for ProtocolError {
@@ -47,6 +49,12 @@ impl fmt::Display for ProtocolError {
             return write!(
                 f,
                 "ERR the command has an argument of {len} bytes, and a value may have {VALUE_BYTES_MAX} at most: nothing was written"
+            );
+        }
+        if let ProtocolError::Unaffordable(max) = self {
+            return write!(
+                f,
+                "OOM the command has more than {max} bytes, the most that this node's memory limit allows: send less at once, or raise storage.memory_mb (outcome=not_applied)"
             );
         }
         f.write_str("ERR Protocol error: ")?;
@@ -60,7 +68,7 @@ impl fmt::Display for ProtocolError {
             ProtocolError::ExpectedBulk(found) => write!(f, "expected '$', got '{}'", found.escape_ascii()),
             ProtocolError::InlineLine => f.write_str("too big inline request"),
             ProtocolError::UnbalancedQuotes => f.write_str("unbalanced quotes in request"),
-            ProtocolError::CommandBytes => f.write_str("too big request"),
+            ProtocolError::CommandBytes | ProtocolError::Unaffordable(_) => f.write_str("too big request"),
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use crate::failure::Failure;
 use clap::Args;
-use gramme_server::run::RunError;
+use gramme_server::run::{Heap, RunError};
 use gramme_server::settings::{Settings, SettingsError};
 use std::io::Read;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 #[derive(Args)]
 #[command(
@@ -37,6 +38,22 @@ pub(crate) struct Server {
     /// Stop when stdin ends, as it does when the process that started this one is gone
     #[arg(long, hide = true)]
     with_parent: bool,
+    /// How many nodes share the memory of this machine
+    #[arg(long, hide = true, default_value_t = 1)]
+    nodes_on_machine: u32,
+}
+
+/// The allocator of this program.
+struct Allocator;
+
+impl Heap for Allocator {
+    fn allocated_bytes(&self) -> u64 {
+        gramme_alloc::allocated_bytes()
+    }
+
+    fn release_free_pages(&self) {
+        gramme_alloc::release_free_pages();
+    }
 }
 
 impl Server {
@@ -58,11 +75,13 @@ impl Server {
             flags.push((key, value.to_string()));
         }
         let settings = self.settings(flags).map_err(|wrong| Failure::usage(wrong.0.join("\ngramme: ")))?;
+        let settings = Settings { nodes_on_machine: self.nodes_on_machine, ..settings };
+        gramme_alloc::save_address_space();
         if self.with_parent {
             stop_with_parent()?;
         }
         gramme_server::logs::start(&settings).map_err(Failure::usage)?;
-        gramme_server::run::run(settings, |_| {}).map_err(|e| match e {
+        gramme_server::run::run(settings, Some(Arc::new(Allocator)), |_| {}).map_err(|e| match e {
             RunError::StoreFailed(..) => Failure::store(e.to_string()),
             e => Failure::failed(e.to_string()),
         })

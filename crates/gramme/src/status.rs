@@ -122,8 +122,19 @@ fn screen(overview: &Json, ring: &[String]) -> String {
         layout["partitions"],
         layout["n"],
     );
-    let mut rows =
-        table(["NODE", "ZONE", "STATE", "OWNS", "STORED", "HINTS", "IN FLIGHT", "P99", "FSYNC", "UPTIME"]);
+    let mut rows = table([
+        "NODE",
+        "ZONE",
+        "STATE",
+        "OWNS",
+        "STORED",
+        "MEMORY",
+        "HINTS",
+        "IN FLIGHT",
+        "P99",
+        "FSYNC",
+        "UPTIME",
+    ]);
     for node in nodes {
         let own = |section: &str, key: &str, shown: fn(u64) -> String| {
             node["says"][section][key].as_u64().map_or_else(|| "-".to_string(), shown)
@@ -135,6 +146,7 @@ fn screen(overview: &Json, ring: &[String]) -> String {
             format!("{} {}", word(&node["colour"]), word(&node["state"])),
             format!("{:.1}%", node["share"].as_f64().unwrap_or(0.0) * 100.0),
             own("store", "stored_bytes", bytes),
+            memory_percent(&node["says"]).map_or_else(|| "-".to_string(), |percent| format!("{percent}%")),
             own("node", "hints", |hints| hints.to_string()),
             own("node", "in_flight", |calls| calls.to_string()),
             // Shows no figure for a node that is down, because it would be an old one.
@@ -172,6 +184,12 @@ fn screen(overview: &Json, ring: &[String]) -> String {
         "\n* answered. P99: 99 % of the last few thousand questions that it sent to a node were answered within this time",
     );
     text
+}
+
+/// Returns how much of its memory limit a node uses. Nodes of earlier releases do not say.
+pub(crate) fn memory_percent(status: &Json) -> Option<u64> {
+    let memory = &status["memory"];
+    memory["used_bytes"].as_u64()?.saturating_mul(100).checked_div(memory["limit_bytes"].as_u64()?)
 }
 
 /// A problem of a node, or of several nodes that are down together.
@@ -257,6 +275,7 @@ mod tests {
                 "says": {
                     "node": { "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
                     "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850 },
+                    "memory": (at > 0).then(|| json!({ "used_bytes": 420, "limit_bytes": 1000 })),
                 },
                 "problems": [],
             })
@@ -271,10 +290,10 @@ mod tests {
         });
         let expected = "HEALTHY   3 of 3 nodes up; any 1 may fail without failing a request at quorum\n\
             cluster c1  v0.1.0   3 zones, 3 nodes, 256 partitions, N=3\n\
-            NODE  ZONE  STATE     OWNS   STORED   HINTS  IN FLIGHT  P99     FSYNC   UPTIME\n\
-            n0*   z0    green up  33.3%  1.5 MiB  0      2          -       0.8 ms  1 min\n\
-            n1    z1    green up  33.3%  1.5 MiB  0      2          1.5 ms  0.8 ms  1 min\n\
-            n2    z2    green up  33.3%  1.5 MiB  0      2          3.0 ms  0.8 ms  1 min\n\
+            NODE  ZONE  STATE     OWNS   STORED   MEMORY  HINTS  IN FLIGHT  P99     FSYNC   UPTIME\n\
+            n0*   z0    green up  33.3%  1.5 MiB  -       0      2          -       0.8 ms  1 min\n\
+            n1    z1    green up  33.3%  1.5 MiB  42%     0      2          1.5 ms  0.8 ms  1 min\n\
+            n2    z2    green up  33.3%  1.5 MiB  42%     0      2          3.0 ms  0.8 ms  1 min\n\
             * answered. P99: 99 % of the last few thousand questions that it sent to a node were answered within this time";
         assert_eq!(screen(&overview, &[]), expected);
 

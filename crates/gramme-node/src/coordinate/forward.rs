@@ -237,11 +237,14 @@ fn worth_another(failure: &Failure) -> bool {
     failure.reason.retryable() && failure.outcome == Outcome::NotApplied
 }
 
-/// Whether this node could not begin the put because its disk failed, its hint store is full, or it lacks the elements that
+/// Whether this node could not begin the put because its disk failed, its memory or hint store is full, or it lacks the elements that
 /// the put is about. Other nodes may still take the put.
 fn hands_on(failure: &Failure) -> bool {
     failure.outcome == Outcome::NotApplied
-        && matches!(failure.reason, Reason::Disk(_) | Reason::HintsFull | Reason::Stale)
+        && matches!(
+            failure.reason,
+            Reason::Disk(_) | Reason::OutOfMemory(_) | Reason::HintsFull | Reason::Stale
+        )
 }
 
 const ATTEMPTS_MAX: usize = 2;

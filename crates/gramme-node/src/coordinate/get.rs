@@ -76,6 +76,8 @@ struct Reading {
     complete_home: bool,
     /// Whether the key's only home said that it cannot read its record.
     damaged: bool,
+    /// Why a node could not load the record into its memory, if one could not.
+    out_of_memory: Option<Reason>,
     /// The number of homes whose answers do not count, because their copies are incomplete.
     incomplete: u32,
     fastest: Option<NodeId>,
@@ -128,6 +130,7 @@ impl Reading {
             answered: Vec::new(),
             complete_home: false,
             damaged: false,
+            out_of_memory: None,
             incomplete: 0,
             fastest: None,
             asked_peers: 0,
@@ -306,7 +309,7 @@ impl Reading {
             () if self.damaged => Reason::Damaged,
             () if reached && !self.session_holds() => Reason::Stale,
             () if self.incomplete > 0 => Reason::Unproven(self.incomplete),
-            () => Reason::Unavailable,
+            () => self.out_of_memory.take().unwrap_or(Reason::Unavailable),
         };
         let needed = self.quorum.need() as u8;
         Failure {

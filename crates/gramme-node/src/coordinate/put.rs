@@ -436,7 +436,7 @@ impl Writing {
     fn failure(&mut self) -> Failure {
         let reason = match self.spread.node.0.store.check() {
             Err(cause) if self.spread.own_failed => Reason::Disk(cause.to_string()),
-            _ => Reason::Unavailable,
+            _ => self.spread.shortfall.clone(),
         };
         let needed = self.spread.quorum.need() as u8;
         let explain = self.spread.explain.take();

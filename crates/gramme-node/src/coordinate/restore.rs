@@ -15,7 +15,7 @@ use crate::store::StoredRecord;
 use crate::store::rows::{self, KIND_DATA};
 use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Outcome, Verdict};
-use gramme_wire::{Acks, Failure, Reason};
+use gramme_wire::{Acks, Failure};
 
 /// Sends a record to all homes, and asks a fallback for each home that does not take it, as in a put. Returns once W
 /// nodes have the record, by the W of the key's bucket.
@@ -49,7 +49,7 @@ pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Re
                 acks: spread.quorum.acks(),
                 needed: need as u8,
                 outcome: Outcome::MaybeApplied,
-                ..Failure::not_applied(Reason::Unavailable)
+                ..Failure::not_applied(spread.shortfall)
             });
         }
     }

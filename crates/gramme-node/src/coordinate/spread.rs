@@ -43,6 +43,8 @@ pub(super) struct Spread {
     pub(super) seats: Seats,
     pub(super) gather: Gather,
     pub(super) own_failed: bool,
+    /// What the client is told if too few nodes take the record.
+    pub(super) shortfall: Reason,
     /// Whether the client has its answer.
     pub(super) answered: bool,
     /// Whether a home may acknowledge the record as soon as it has the record in memory (the paper, 6.1). Each replica
@@ -77,6 +79,7 @@ impl Spread {
             seats: Seats::default(),
             gather,
             own_failed: false,
+            shortfall: Reason::Unavailable,
             answered: false,
             buffered,
             explain,
@@ -236,6 +239,11 @@ impl Spread {
             .line(|| format!("{} does not have it: {}", describe(&self.node, self.partition, from), answer));
         self.quorum.fail(from);
         self.own_failed |= from == self.node.id();
+        if let Answer::Said(PeerReply::Refused { failure }) = &answer
+            && matches!(failure.reason, Reason::OutOfMemory(_))
+        {
+            self.shortfall = failure.reason.clone();
+        }
         if home && is_overload(&answer) {
             self.seats.overloaded(from);
         } else {

@@ -4,6 +4,7 @@
 //! (`docs/protocol.md#late-copies`).
 
 use crate::env::Env;
+use crate::memory::Pressure;
 use crate::probe::Probe;
 use crate::replica::{Replica, Role, check_clock, united};
 use crate::store::large::changed_elements;
@@ -68,7 +69,9 @@ impl Replica {
             joined = joined.with_event(dot);
         }
         check_clock(&joined)?;
-        self.store.check_change(local.record(), &joined).map_err(disk)?;
+        // Other nodes can keep a hint, so hints leave the last memory to this node's own partitions.
+        let refused_from = if self.role == Role::Home { Pressure::Critical } else { Pressure::Full };
+        self.store.check_merge(local.record(), &joined, refused_from).map_err(disk)?;
         let homes = united(&local.hint_for, hint_for);
         self.counter.set(collapsed.map_or(self.counter.get(), |dot| dot.n));
         let dots = || incoming.record().siblings().iter().map(|sibling| sibling.dot).chain(collapsed);

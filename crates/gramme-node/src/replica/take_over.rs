@@ -1,6 +1,7 @@
 //! Takes a record from another node in place of the one that this home has, without a join. That is right if the
 //! coordinator has built the new record on the very one that is here, which is nearly always so.
 
+use crate::memory::Pressure;
 use crate::replica::{Replica, Role};
 use crate::store::{BatchId, StoredRecord};
 use bytes::Bytes;
@@ -36,7 +37,9 @@ impl Replica {
             && !self.reclaim.covers(new.dot)
             && !self.reclaim.is_filling()
             && !self.is_incomplete();
-        if self.role != Role::Home || !is_plain || self.check_room().is_err() || self.store.is_full() {
+        let lacks_room =
+            || self.check_room().is_err() || self.store.is_full() || self.store.is_under(Pressure::Critical);
+        if self.role != Role::Home || !is_plain || lacks_room() {
             return None;
         }
         if new.stamp > self.hlc.borrow().last() {

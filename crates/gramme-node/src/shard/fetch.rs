@@ -4,6 +4,7 @@
 //! sender the elements in which that state differs from one of its own. A shard runs one fetch at a time for a key and a peer. The
 //! writes that wait meanwhile build on each other, so that one fetch serves them all.
 
+use crate::memory::Pressure;
 use crate::probe::Probe;
 use crate::replica;
 use crate::shard::Node;
@@ -36,6 +37,10 @@ pub(crate) async fn receive(
     let local = node.0.store.latest(&row).await.map_err(disk)?;
     let is_news =
         |dot| !node.0.store.at_hand(&row).unwrap_or_else(|| local.clone()).record().clock.covers(dot);
+    if incoming.record().summaries().any(|(dot, _)| is_news(dot)) {
+        // Elements that the merge would refuse are not fetched.
+        node.0.store.check_merge(local.record(), incoming.record(), Pressure::Critical).map_err(disk)?;
+    }
     let mut record = incoming.record().clone();
     complete(node, from, partition, key, &mut record, changes, is_news).await?;
     Ok(StoredRecord::new(&record))
@@ -69,7 +74,13 @@ pub(crate) async fn complete(
             return Err(Reason::Unavailable);
         }
         let found = match held(node, partition, key, summary.checksum()).await {
-            None if from != node.id() => fetch(node, from, partition, key, &summary).await,
+            None if from != node.id() => {
+                // A fetch that builds on a state in memory shares most elements with it.
+                if store.base(&row).is_none_or(|base| base.bytes() < summary.bytes() / 2) {
+                    store.check_load([&*summary].into_iter()).map_err(disk)?;
+                }
+                fetch(node, from, partition, key, &summary).await
+            }
             held => held,
         };
         let Some(elements) = found.filter(|elements| *elements == summary) else {

@@ -26,7 +26,7 @@ impl Node {
     /// Opens a shard. If it is shard 0, the caller must then tell the runtime which layouts the node uses.
     pub(crate) async fn opened(env: Env, options: Options) -> Result<Node, EngineError> {
         let admission = Admission::new(env.clone());
-        let store = Store::new(env.clone(), options.cache_bytes, admission.clone());
+        let store = Store::new(env.clone(), options.cache_bytes, options.shards, admission.clone());
         env.spawn("admission", admission.clone().hand_out_for_ever());
         let hlc = Rc::new(RefCell::new(Hlc::default()));
         let remembered = Remembered::load(&env, &options).await?;

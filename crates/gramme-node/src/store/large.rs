@@ -16,6 +16,7 @@ use super::rows::{KIND_DATA, KIND_HINT};
 use super::stored_record::ELEMENT_BYTES;
 use super::{Store, StoredRecord};
 use crate::env::Mono;
+use crate::memory::Pressure;
 use bytes::Bytes;
 use gramme_core::Record;
 use gramme_core::codec::{Glance, decode_record};
@@ -48,8 +49,8 @@ impl Default for Large {
 }
 
 impl Large {
-    pub(super) fn new(seed: u64, cache_bytes: usize) -> Large {
-        let (own, borrowed) = (Latest::new(seed, cache_bytes), Latest::new(seed, cache_bytes));
+    pub(super) fn new(seed: u64, bytes_max: u64) -> Large {
+        let (own, borrowed) = (Latest::new(seed, bytes_max), Latest::new(seed, bytes_max));
         Large { own, borrowed, passing: Passing::default(), loads: BTreeMap::new() }
     }
 
@@ -97,6 +98,13 @@ impl Large {
         rows.cloned().collect::<Vec<_>>().iter().for_each(|row| self.forget(row));
     }
 
+    /// Drops all collections except the `kept` that were used last, and the states that no write under way is likely to need.
+    pub(super) fn evict(&mut self, kept: usize, now: Mono) {
+        self.own.evict(kept);
+        self.borrowed.evict(kept);
+        self.passing.expire_after(Duration::from_millis(REQUEST_MS / 4), now);
+    }
+
     /// Finds a state of the key of a home's row: the borrowed one, or one of that row or of a hint.
     fn find(&mut self, row: &Bytes, is_it: impl Fn(&&Arc<Elements>) -> bool) -> Option<Arc<Elements>> {
         let mut own = |row: &Bytes| self.own.get(row)?.large_collections().find(&is_it).cloned();
@@ -106,7 +114,7 @@ impl Large {
 }
 
 /// About how many bytes of memory a collection takes.
-fn memory_of(elements: &Elements) -> u64 {
+pub(super) fn memory_of(elements: &Elements) -> u64 {
     elements.bytes() + elements.len() as u64 * ELEMENT_BYTES as u64
 }
 
@@ -169,9 +177,15 @@ impl Store {
         changed_at.is_some_and(|at| self.env.now().since(at) < Duration::from_millis(REQUEST_MS))
     }
 
-    /// Lets the states leave the memory whose moment has passed.
+    /// Lets the states leave the memory whose moment has passed. While the memory is full, also evicts the collections that
+    /// nobody has used since the last call.
     pub(crate) fn expire_states(&self) {
-        self.state.borrow_mut().large.passing.expire(self.env.now());
+        let (large, now) = (&mut self.state.borrow_mut().large, self.env.now());
+        large.passing.expire(now);
+        let is_in_use = large.own.take_was_used() | large.borrowed.take_was_used();
+        if self.env.memory().pressure >= Pressure::Full {
+            large.evict(usize::from(is_in_use), now);
+        }
     }
 
     /// Lets large collections leave the memory that nobody has used since the last call.

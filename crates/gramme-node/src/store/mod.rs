@@ -8,7 +8,7 @@
 //! Invariant: a row in the overlay is newer than what the engine shows for it, and a row in the cache is
 //! exactly what the engine would show.
 //!
-//! While the disk is nearly full, the store takes only what makes room ([`room`]). A disk that is quite full refuses a
+//! While the disk or the memory is nearly full, the store takes only what makes room ([`room`]). A full disk refuses a
 //! batch as a whole. The store keeps the batch and commits it again until the disk has room.
 //! Meanwhile the store refuses each append before the append has any effect, and answers requests that wait for the
 //! kept batch with an error. Readers get the rows of the kept batch as they are on the disk. So no dot and no seen
@@ -48,7 +48,7 @@ use crate::signal::Signal;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use gramme_core::codec::{BadBytes, check_record, decode_record};
-use gramme_core::limits::LOOKS_MAX;
+use gramme_core::limits::{COLLECTION_STATES_BYTES_MIN, LOOKS_MAX};
 use gramme_core::{PartitionId, Record};
 use gramme_storage::{Batch, EngineError};
 use gramme_wire::Reason;
@@ -126,14 +126,16 @@ struct State {
 }
 
 impl Store {
-    /// Creates a store over the environment's engine, with a cache of at most `cache_bytes`.
-    pub(crate) fn new(env: Env, cache_bytes: usize, admission: Rc<Admission>) -> Rc<Store> {
+    /// Creates a store over the environment's engine, with a cache of at most `cache_bytes`, for one of so many shards.
+    pub(crate) fn new(env: Env, cache_bytes: usize, shards: usize, admission: Rc<Admission>) -> Rc<Store> {
         let seed = env.random();
+        let collection_bytes = COLLECTION_STATES_BYTES_MIN.max(cache_bytes as u64);
+        let collection_bytes = collection_bytes.min(env.memory().limits.collection_cache_bytes(shards));
         let state = State {
             filling: 1,
             overlay: ByRow::with_hasher(FixedState::with_seed(seed)),
             cache: Cache::new(cache_bytes, seed),
-            large: Large::new(seed, cache_bytes),
+            large: Large::new(seed, collection_bytes),
             locks: ByRow::with_hasher(FixedState::with_seed(seed)),
             ..State::default()
         };
@@ -473,6 +475,7 @@ const READS_MAX: usize = 4 * LOOKS_MAX;
 pub(crate) fn disk(cause: EngineError) -> Reason {
     match cause {
         EngineError::Busy => Reason::Overloaded,
+        EngineError::OutOfMemory(sentence) => Reason::OutOfMemory(sentence),
         cause => Reason::Disk(cause.to_string()),
     }
 }

@@ -1,14 +1,17 @@
-//! Decides what the store takes while the disk, or the queue before it, has little room.
+//! Decides what the store takes while the disk, the queue before it, or the memory has little room.
 //!
-//! The engine says when only its reserve is left. From then on the store refuses every change after which a record takes
-//! more room than before. Deletes, expiry and new times to live go on, and so do the few rows that a node writes about
-//! itself. So the users of a full cluster can empty it.
+//! The engine says when only its reserve is left, and the environment when the memory is full. From then on the store refuses
+//! every change after which a record takes more room than before. Deletes, expiry and new times to live go on, and so do the
+//! few rows that a node writes about itself. So the users of a full cluster can empty it.
 
 use super::Store;
+use super::large::memory_of;
+use crate::memory::Pressure;
 use crate::probe::Probe;
-use gramme_core::Record;
+use gramme_core::collection::{self, Elements};
 use gramme_core::limits::{SERVED_MAX, UNSYNCED_BYTES_MAX};
 use gramme_core::reclaim::is_dead;
+use gramme_core::{Record, counter};
 use gramme_storage::EngineError;
 
 impl Store {
@@ -21,10 +24,65 @@ impl Store {
         is_full
     }
 
-    /// Returns an error if the store refuses now to replace the record `before` by `after`.
+    /// Whether the memory pressure is at this level or above, even after cached collections were evicted.
+    pub(crate) fn is_under(&self, level: Pressure) -> bool {
+        if self.env.memory().pressure < level {
+            return false;
+        }
+        self.state.borrow_mut().large.evict(1, self.env.now());
+        self.env.memory().pressure >= level
+    }
+
+    /// Returns an error if the store refuses now a write that this node coordinates, which replaces `before` by `after`.
     pub(crate) fn check_change(&self, before: &Record, after: &Record) -> Result<(), EngineError> {
+        self.check_merge(before, after, Pressure::Full)?;
+        let Some(bytes) = after.large_collections().map(|elements| memory_of(elements)).max() else {
+            return Ok(());
+        };
+        let bytes_max = self.env.memory().limits.collection_bytes();
+        if bytes <= bytes_max || !takes_room(before, after) {
+            return Ok(());
+        }
+        Err(EngineError::OutOfMemory(format!(
+            "the collection would take more than {} MiB of memory, a sixth of the node's limit: remove some elements, or raise storage.memory_mb",
+            bytes_max >> 20
+        )))
+    }
+
+    /// Returns an error if the store refuses now to replace the record `before` by `after`. A record may grow only while the
+    /// memory pressure is below `refused_from`.
+    pub(crate) fn check_merge(
+        &self,
+        before: &Record,
+        after: &Record,
+        refused_from: Pressure,
+    ) -> Result<(), EngineError> {
         self.check()?;
-        if takes_room(before, after) && self.is_full() { Err(EngineError::Full) } else { Ok(()) }
+        let (level, sentence) = match takes_room(before, after) {
+            true if self.is_full() => return Err(EngineError::Full),
+            true => (refused_from, MEMORY_FULL),
+            false => (Pressure::Exhausted, MEMORY_EXHAUSTED),
+        };
+        if self.is_under(level) { Err(EngineError::OutOfMemory(sentence.to_owned())) } else { Ok(()) }
+    }
+
+    /// Returns an error if the largest of these collections cannot be brought into memory, even in place of all others.
+    pub(crate) fn check_load<'a>(
+        &self,
+        summaries: impl Iterator<Item = &'a Elements>,
+    ) -> Result<(), EngineError> {
+        // The rows are still in memory while the collection is built from them.
+        let bytes = summaries.map(memory_of).max().unwrap_or(0) / 2 * 3;
+        if !self.env.memory().can_allocate(bytes) {
+            self.state.borrow_mut().large.evict(0, self.env.now());
+        }
+        if self.env.memory().can_allocate(bytes) {
+            return Ok(());
+        }
+        Err(EngineError::OutOfMemory(format!(
+            "a node has too little free memory to load this collection, which needs {} MiB: try again, delete other keys first, or give the node more memory",
+            bytes.div_ceil(1 << 20)
+        )))
     }
 
     /// Marks the disk as full, so that the store refuses appends, and tells every waiting request.
@@ -49,5 +107,27 @@ impl Store {
 
 /// Whether a record takes more room after a change than before. A tombstone takes none, since it goes by itself.
 fn takes_room(before: &Record, after: &Record) -> bool {
-    !is_dead(after, 0) && (before.is_empty() || after.content_bytes() > before.content_bytes())
+    if is_dead(after, 0) || before.is_empty() {
+        return !is_dead(after, 0);
+    }
+    let growth = after.content_bytes().saturating_sub(before.content_bytes());
+    // The first write of each coordinator adds it to the metadata of a collection or a counter, even if it removes an element.
+    let only_adds_coordinator = || {
+        growth <= COORDINATOR_BYTES_MAX
+            && value_bytes(after) <= value_bytes(before)
+            && (collection::has_seen(after) || counter::has_runs(after))
+    };
+    growth > 0 && !only_adds_coordinator()
 }
+
+/// The bytes of a record's values and elements, without metadata.
+fn value_bytes(record: &Record) -> usize {
+    let meta = record.siblings().iter().flat_map(|sibling| &sibling.meta);
+    record.content_bytes() - meta.map(|(name, value)| name.len() + value.len()).sum::<usize>()
+}
+
+const COORDINATOR_BYTES_MAX: usize = 128;
+
+// These texts reach clients, which may have asked another node.
+const MEMORY_FULL: &str = "a node has reached its memory limit and refuses writes that need more: delete keys or raise storage.memory_mb; `gramme status` names the node";
+const MEMORY_EXHAUSTED: &str = "a node is out of memory and refuses even deletes until it has removed the tombstones of earlier ones: try again soon; `gramme status` names the node and what it waits for";

@@ -16,6 +16,7 @@ mod handoff;
 mod hints;
 mod lists;
 mod losses;
+mod memory;
 mod peers;
 #[cfg(planted)]
 mod planted;

@@ -13,7 +13,7 @@ use gramme_core::layout::Member;
 use gramme_core::{Layout, NodeId, PartitionId, Record, Seen, StoreId};
 use gramme_node::env::Task;
 use gramme_node::request::{Call, Request, Response};
-use gramme_node::{DataState, Env, Event, Fact, Mono, Node, Options, Probe, Runtime, Upkeep};
+use gramme_node::{DataState, Env, Event, Fact, Memory, Mono, Node, Options, Probe, Runtime, Upkeep};
 use gramme_storage::AnyEngine;
 use gramme_storage::memory::MemoryEngine;
 use gramme_wire::{
@@ -392,6 +392,7 @@ pub struct World {
     /// What the node has told the outside of its ring.
     pub rings: RefCell<Vec<Arc<gramme_node::Ring>>>,
     pub disk: ScriptEngine,
+    pub memory: Cell<Memory>,
 }
 
 struct Alarm {
@@ -425,6 +426,7 @@ impl World {
             probes: RefCell::default(),
             rings: RefCell::default(),
             disk: ScriptEngine::new(memory),
+            memory: Cell::new(Memory::UNLIMITED),
         })
     }
 
@@ -578,6 +580,10 @@ impl Runtime for ScriptEnv {
 
     fn engine(&self) -> &dyn AnyEngine {
         &self.0.disk
+    }
+
+    fn memory(&self) -> Memory {
+        self.0.memory.get()
     }
 
     fn ring_is(&self, ring: Arc<gramme_node::Ring>) {

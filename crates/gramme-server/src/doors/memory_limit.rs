@@ -9,10 +9,7 @@
 //! Once a larger request has arrived, it waits for its turn. If hundreds of them were written at the same moment, no
 //! disk could store them within the deadline of a request.
 
-use gramme_core::limits::{
-    ARRIVING_BYTES_MAX, ARRIVING_SMALL_BYTES, SILENT_MS, SILENT_WANTED_MS, TURN_BYTES_MAX,
-    VALUE_BYTES_DEFAULT_MAX,
-};
+use gramme_core::limits::{ARRIVING_SMALL_BYTES, SILENT_MS, SILENT_WANTED_MS, VALUE_BYTES_DEFAULT_MAX};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -26,6 +23,8 @@ pub(crate) struct MemoryLimit {
     /// more would wait for each other for ever.
     growth: Arc<Semaphore>,
     turns: Arc<Semaphore>,
+    share_bytes: usize,
+    turn_bytes: usize,
 }
 
 struct Share {
@@ -34,8 +33,8 @@ struct Share {
 }
 
 impl Share {
-    fn new() -> Share {
-        Share { free: Arc::new(Semaphore::new(SHARE_BYTES)), waiting: AtomicUsize::new(0) }
+    fn new(bytes: usize) -> Share {
+        Share { free: Arc::new(Semaphore::new(bytes)), waiting: AtomicUsize::new(0) }
     }
 
     async fn take(&self, of: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit> {
@@ -46,11 +45,13 @@ impl Share {
 }
 
 impl MemoryLimit {
-    /// Makes rooms that are all free.
-    pub(crate) fn new() -> Arc<MemoryLimit> {
+    /// Makes rooms that are all free: `arriving_bytes` for requests that arrive, and `turn_bytes` for those in work.
+    pub(crate) fn new(arriving_bytes: usize, turn_bytes: usize) -> Arc<MemoryLimit> {
         let semaphore = |count| Arc::new(Semaphore::new(count));
-        let (growth, turns) = (semaphore(1), semaphore(TURN_BYTES_MAX));
-        Arc::new(MemoryLimit { usual: Share::new(), large: Share::new(), growth, turns })
+        let (growth, turns) = (semaphore(1), semaphore(turn_bytes));
+        let share_bytes = arriving_bytes / 2;
+        let (usual, large) = (Share::new(share_bytes), Share::new(share_bytes));
+        Arc::new(MemoryLimit { usual, large, growth, turns, share_bytes, turn_bytes })
     }
 
     /// Returns the room of a new request, which has taken nothing yet.
@@ -112,7 +113,7 @@ impl MemoryPermit {
         if !self.is_taken() {
             self.is_large = bytes > VALUE_BYTES_DEFAULT_MAX + ARRIVING_SMALL_BYTES;
             let share = self.share();
-            let taken = share.take(&share.free, more.min(SHARE_BYTES)).await;
+            let taken = share.take(&share.free, more.min(self.rooms.share_bytes)).await;
             self.taken.extend(taken);
             self.bytes = more;
             return;
@@ -137,7 +138,7 @@ impl MemoryPermit {
     /// Waits until the node may begin to serve a request that has arrived whole and has `bytes` bytes.
     pub(crate) async fn begin(&mut self, bytes: usize) {
         if self.is_taken() {
-            self.turn = take(&self.rooms.turns, bytes.min(TURN_BYTES_MAX)).await;
+            self.turn = take(&self.rooms.turns, bytes.min(self.rooms.turn_bytes)).await;
         }
     }
 
@@ -166,13 +167,13 @@ impl MemoryPermit {
 /// How long a client may be silent in the middle of a request.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(SILENT_MS);
 const PATIENCE_WANTED: Duration = Duration::from_millis(SILENT_WANTED_MS);
-const SHARE_BYTES: usize = ARRIVING_BYTES_MAX / 2;
 const GROWTH_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::FutureExt;
+    use gramme_core::limits::{ARRIVING_BYTES_MAX, TURN_BYTES_MAX};
     use std::future::pending;
 
     const LARGE: usize = 16 << 20;
@@ -188,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_largest_record_of_a_backup_takes_all_room_for_large_requests() {
-        let rooms = MemoryLimit::new();
+        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
         let mut room = rooms.room();
         assert!(room.grow(gramme_core::limits::RESTORE_BYTES_MAX).now_or_never().is_some());
         assert!(fill(&rooms).is_empty());
@@ -196,7 +197,7 @@ mod tests {
 
     #[test]
     fn small_requests_go_on_while_large_ones_wait_for_room() {
-        let rooms = MemoryLimit::new();
+        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
         let mut held = fill(&rooms);
         assert!(held.len() * LARGE <= ARRIVING_BYTES_MAX && held.len() > 4);
         assert!(rooms.room().grow(ARRIVING_SMALL_BYTES).now_or_never().is_some());
@@ -209,7 +210,7 @@ mod tests {
 
     #[test]
     fn slow_requests_of_unusual_size_leave_room_for_the_usual_ones() {
-        let rooms = MemoryLimit::new();
+        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
         let _held = fill(&rooms);
         let mut usual: Vec<MemoryPermit> = (0..100).map(|_| rooms.room()).collect();
         let all = usual.iter_mut().all(|room| room.grow(VALUE_BYTES_DEFAULT_MAX).now_or_never().is_some());
@@ -218,7 +219,7 @@ mod tests {
 
     #[test]
     fn large_requests_are_worked_on_in_turn_and_small_ones_at_once() {
-        let rooms = MemoryLimit::new();
+        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
         let (mut held, mut small) = (fill(&rooms), rooms.room());
         let begun =
             held.iter_mut().map(|room| room.begin(LARGE).now_or_never()).take_while(Option::is_some).count();
@@ -230,7 +231,7 @@ mod tests {
 
     #[test]
     fn requests_that_hold_room_and_need_more_do_not_wait_for_each_other() {
-        let rooms = MemoryLimit::new();
+        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
         let mut held = fill(&rooms);
         let (first, others) = held.split_first_mut().unwrap();
         assert!(first.grow(3 * LARGE).now_or_never().is_some(), "one may always go on");
@@ -243,7 +244,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_client_has_half_a_minute_and_less_if_others_want_its_room() {
-        let rooms = MemoryLimit::new();
+        let rooms = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX);
         let start = tokio::time::Instant::now();
         assert_eq!(rooms.room().more(pending::<()>()).await, Err(Silent));
         assert_eq!(start.elapsed(), PATIENCE);
@@ -258,7 +259,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_client_that_goes_on_is_never_too_slow() {
-        let room = MemoryLimit::new().room();
+        let room = MemoryLimit::new(ARRIVING_BYTES_MAX, TURN_BYTES_MAX).room();
         for _ in 0..100 {
             let piece = tokio::time::sleep(PATIENCE - PATIENCE_WANTED);
             assert_eq!(room.more(piece).await, Ok(()));

@@ -75,6 +75,8 @@ pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: Connect
     let mut session = Session::new(&shard.service, address, door);
     let mut sent_away = std::pin::pin!(clients::sent_away(session.listed.client().clone()));
     let mut parser = Parser::new();
+    let command_bytes = shard.service.memory.budget.command_bytes();
+    parser.set_affordable_bytes(command_bytes);
     let mut buf = BytesMut::new();
     let mut room = shard.service.rooms.room();
     let mut connection = Connection::new(socket);
@@ -125,7 +127,8 @@ pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: Connect
             break;
         }
         unread::note(&shard, &mut session, connection.unread().saturating_sub(told));
-        let is_full = (is_paused || session.waiting.is_some()) && buf.len() >= PIPELINE_BYTES_MAX;
+        let is_full =
+            (is_paused || session.waiting.is_some()) && buf.len() >= PIPELINE_BYTES_MAX.min(command_bytes);
         let may_read = !has_ended && !is_full;
         let (missing, wanted) = (parser.missing(&buf), wanted(&session, &parser, &buf));
         if may_read && !room.holds(wanted) {

@@ -1,7 +1,7 @@
 //! Finds the problems of a node, and says for each what an administrator can do. If a problem mends itself, the text
 //! says so.
 
-use super::{Member, State, is_filling};
+use super::{Member, State, is_filling, memory};
 use crate::figures::{bytes, counted, span};
 use gramme_core::limits::CLOCKS_AGREE_MS;
 use serde_json::{Value as Json, json};
@@ -43,6 +43,7 @@ pub(super) fn of(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     found.extend(member.told.as_ref().ok().and_then(certificate));
     // Skips the other problems of a member that does not serve, since they follow from that.
     if let (true, Ok(says)) = (member.state.serves(), member.told) {
+        found.extend(memory::find(says));
         found.extend(damaged_rows(says, copies));
         found.extend(damaged_partitions(says, copies));
         found.extend(clock(says));
@@ -115,6 +116,8 @@ fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
                 "start it again; if that does not help, start it with an empty directory, and it is refilled"
             },
         ),
+        // Full memory has a problem of its own.
+        State::Full if says["store"]["full"] != true => return None,
         State::Full => problem(
             "its disk has no room: it takes only reads and deletes",
             "delete what you can spare, or make room on the disk",

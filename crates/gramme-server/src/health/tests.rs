@@ -258,3 +258,43 @@ fn nodes_that_answer_only_as_peers_keep_their_quorum() {
     let verdict = first_line(&overview(asked, &[says("continuous"), silent(), silent()], json!({})));
     assert!(verdict.starts_with("degraded 3 of 3 nodes up; no answer over HTTP from 2 of them"), "{verdict}");
 }
+
+#[test]
+fn full_memory_shows_in_the_state_the_problems_and_the_verdict() {
+    let with = |used_mib: u64, pressure: &str| {
+        let mut status = says("continuous").unwrap();
+        status["memory"] = json!({
+            "used_bytes": used_mib << 20, "resident_bytes": 130 << 20, "limit_bytes": 100 << 20, "full_bytes": 90 << 20,
+            "limit_source": "the cgroup's limit", "pressure": pressure,
+        });
+        Ok(status)
+    };
+    let judge = |statuses: [Told; 3]| overview(asked(["up"; 3]), &statuses, json!({}));
+    let what = |overview: &Json, node: usize| overview["nodes"][node]["problems"][0]["what"].clone();
+
+    // The first node runs a release that reports no memory.
+    let low = judge([says("continuous"), with(10, "normal"), with(80, "high")]);
+    assert!(first_line(&low).starts_with("healthy"));
+    assert_eq!([what(&low, 0), what(&low, 1)], [Json::Null, Json::Null]);
+    assert_eq!(
+        what(&low, 2),
+        "its memory is low (80 MiB of 100 MiB); at 90 MiB it refuses writes that need more"
+    );
+
+    let one = judge([says("continuous"), with(10, "normal"), with(91, "full")]);
+    assert_eq!(
+        first_line(&one),
+        "degraded 3 of 3 nodes up; 1 is full: the other nodes take the writes that need more space"
+    );
+    assert_eq!(one["nodes"][2]["state"], "full");
+    assert_eq!(
+        what(&one, 2),
+        "its memory is full (91 MiB of 100 MiB), so it coordinates only reads and deletes"
+    );
+
+    let two = judge([says("continuous"), with(50, "critical"), with(97, "critical")]);
+    assert!(first_line(&two).starts_with("critical 3 of 3 nodes up; 2 are full: writes"));
+    assert!(
+        what(&two, 1).to_string().contains("fragmented (50 MiB of 100 MiB in use, but 130 MiB resident)")
+    );
+}

@@ -1,7 +1,8 @@
 //! The verdict on the cluster in one line. It follows the live homes of each partition, not the number of nodes that
 //! are down: a whole zone may be down while every partition keeps its quorum.
 //!
-//! Invariant: the verdict is critical only if a partition of a layout that nodes read by has no majority of live homes.
+//! Invariant: the verdict is critical only if a partition of a layout that nodes read by has no majority of live homes,
+//! or if so many nodes are full that too few are left to take a write.
 
 use super::outages::Outage;
 use super::{Member, State};
@@ -85,6 +86,21 @@ pub(super) fn verdict(
     let zones: BTreeSet<&str> = live_zones.values().copied().collect();
     let expendable: Vec<&str> = zones.iter().copied().filter(may_fail).collect();
     let absent = members.iter().filter(|member| !member.state.serves()).count();
+    let full = members.iter().filter(|member| member.state == State::Full).count();
+    let summary = match full {
+        0 => summary,
+        1 => format!("{summary}; 1 is full"),
+        _ => format!("{summary}; {full} are full"),
+    };
+    if full > 0 && live_zones.len().saturating_sub(full) < quorum {
+        return (
+            "critical",
+            format!("{summary}: writes that need more space may be refused; reads and deletes go on"),
+        );
+    }
+    if full > 0 && absent == 0 {
+        return ("degraded", format!("{summary}: the other nodes take the writes that need more space"));
+    }
     if absent == 0 {
         let margin = match spare {
             0 if n == quorum => format!("with N={n} no node may fail without failing requests"),

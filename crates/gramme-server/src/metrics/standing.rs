@@ -1,11 +1,13 @@
-//! Metrics of the node as a whole: its process, its disk, its certificate, the members that it reaches, and whether
+//! Metrics of the node as a whole: its process, its memory, its disk, its certificate, the members that it reaches, and whether
 //! clients should come to it. A figure that is not known is left out, since 0 would be a lie.
 
 use crate::host_report::Disk;
+use crate::memory::status_bytes;
 use crate::readiness::{Readiness, look};
 use crate::service::Service;
 use crate::tally::latency_json;
 use crate::tls::Term;
+use gramme_node::{Memory, Pressure};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -19,6 +21,7 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Debug, Default)]
 struct Seen {
     disk: Option<Disk>,
+    memory: Option<Memory>,
     /// First the certificate of the node, then the one for clients alone.
     certificates: Vec<Term>,
     /// Whether the node is ready, the number of members, and how many of them it reaches.
@@ -49,6 +52,7 @@ impl Standing {
             }
             let seen = Seen {
                 disk: service.host.disk().await,
+                memory: Some(service.memory.read()),
                 certificates: service.host.certificates(),
                 cluster: Some((readiness.is_ready(), readiness.members, readiness.reachable)),
             };
@@ -80,9 +84,28 @@ impl Collector for Standing {
         gauge(
             "process_resident_memory_bytes",
             "Memory that this process has in RAM.",
-            memory(&status, "VmRSS:"),
+            status_bytes(&status, "VmRSS:").map(whole),
         )?;
-        gauge("process_virtual_memory_bytes", "Its address space.", memory(&status, "VmSize:"))?;
+        gauge(
+            "process_virtual_memory_bytes",
+            "Its address space.",
+            status_bytes(&status, "VmSize:").map(whole),
+        )?;
+        gauge(
+            "gramme_memory_used_bytes",
+            "Memory that this node has allocated, which counts against its limit.",
+            seen.memory.map(|memory| whole(memory.used_bytes)),
+        )?;
+        gauge(
+            "gramme_memory_limit_bytes",
+            "The memory limit: storage.memory_mb, or its default.",
+            seen.memory.map(|memory| whole(memory.limits.limit_bytes)),
+        )?;
+        gauge(
+            "gramme_memory_full",
+            "1 while the node refuses writes that need more memory, else 0.",
+            seen.memory.map(|memory| f64::from(memory.pressure >= Pressure::Full)),
+        )?;
         gauge(
             "gramme_disk_bytes",
             "Size of the file system of the data directory.",
@@ -144,23 +167,4 @@ impl Collector for Standing {
     }
 }
 
-/// Returns a figure of `/proc/self/status`, in bytes.
-pub(crate) fn memory(status: &str, name: &str) -> Option<f64> {
-    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-    let kib: f64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kib * 1024.0)
-}
-
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn memory_is_read_in_bytes() {
-        let status = "Name:\tgramme\nVmSize:\t  204800 kB\nVmRSS:\t   25600 kB\n";
-        assert_eq!(memory(status, "VmRSS:"), Some(26_214_400.0));
-        assert_eq!(memory("", "VmRSS:"), None);
-    }
-}

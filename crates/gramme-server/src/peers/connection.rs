@@ -27,6 +27,7 @@ pub(super) struct Connection {
     features: u64,
     /// Whether the node with the smaller id has dialled this connection.
     pub(super) is_preferred: bool,
+    pub(super) queue_bytes_max: usize,
     queued: RefCell<Outgoing>,
     queued_messages: Cell<usize>,
     /// How many bytes the writer has taken from the queue and not written yet.
@@ -44,6 +45,7 @@ impl Connection {
             peer,
             features,
             is_preferred,
+            queue_bytes_max: PEER_QUEUE_BYTES_MAX,
             queued: RefCell::default(),
             queued_messages: Cell::new(0),
             in_write: Cell::new(0),
@@ -60,14 +62,15 @@ impl Connection {
         if message.body.wants() & !self.features != 0 {
             return false;
         }
-        self.put(PEER_QUEUE_MESSAGES_MAX, PEER_QUEUE_BYTES_MAX, |queued| peer::queue(message, queued))
+        self.put(PEER_QUEUE_MESSAGES_MAX, self.queue_bytes_max, |queued| peer::queue(message, queued))
     }
 
     /// Queues a frame about channels. Returns `false` if too much waits already, the connection has ended, or the peer
     /// would skip the frame.
     pub(super) fn tell(&self, frame: &PubSub) -> bool {
+        let bytes_max = PUBSUB_QUEUE_BYTES_MAX.min(self.queue_bytes_max / 2);
         self.features & PUBSUB != 0
-            && self.put(PUBSUB_QUEUE_FRAMES_MAX, PUBSUB_QUEUE_BYTES_MAX, |queued| frame.queue(queued))
+            && self.put(PUBSUB_QUEUE_FRAMES_MAX, bytes_max, |queued| frame.queue(queued))
     }
 
     /// Queues a frame unless so many frames or bytes wait.

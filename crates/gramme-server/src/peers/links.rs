@@ -5,10 +5,11 @@ use super::ClusterState;
 use super::connection::Connection;
 use crate::inbox::Inbox;
 use gramme_core::NodeId;
+use gramme_core::limits::PEER_QUEUE_BYTES_MAX;
 use gramme_node::Event;
 use gramme_wire::Message;
 use gramme_wire::pubsub::PubSub;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,12 +21,23 @@ pub(crate) struct Links {
     standing: RefCell<BTreeMap<NodeId, Vec<Rc<Connection>>>>,
     /// The names for the log, which tells when a peer connects or disconnects. Only one shard of a process has them.
     names: Option<Arc<ClusterState>>,
+    queue_bytes_max: Cell<usize>,
 }
 
 impl Links {
     /// Starts without connections. When a peer connects or disconnects, an event is put into `inbox`.
     pub(crate) fn new(inbox: Rc<Inbox>, names: Option<Arc<ClusterState>>) -> Rc<Links> {
-        Rc::new(Links { inbox, standing: RefCell::default(), names })
+        Rc::new(Links {
+            inbox,
+            standing: RefCell::default(),
+            names,
+            queue_bytes_max: Cell::new(PEER_QUEUE_BYTES_MAX),
+        })
+    }
+
+    /// Sets how many bytes may wait on each connection that is added from now on.
+    pub(crate) fn limit_queues(&self, bytes_max: usize) {
+        self.queue_bytes_max.set(bytes_max);
     }
 
     /// Queues a message. Returns `false` if there is no connection or no room, or if the peer runs a release that would
@@ -62,7 +74,9 @@ impl Links {
     pub(super) fn add(&self, peer: NodeId, features: u64, is_preferred: bool) -> Rc<Connection> {
         static NUMBER: AtomicU64 = AtomicU64::new(1);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let connection = Rc::new(Connection::new(number, peer, features, is_preferred));
+        let mut connection = Connection::new(number, peer, features, is_preferred);
+        connection.queue_bytes_max = self.queue_bytes_max.get();
+        let connection = Rc::new(connection);
         let mut standing = self.standing.borrow_mut();
         let of_peer = standing.entry(peer).or_default();
         let at = if is_preferred { 0 } else { of_peer.iter().take_while(|c| c.is_preferred).count() };

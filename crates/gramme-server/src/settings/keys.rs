@@ -57,6 +57,7 @@ pub const KEYS: &[Key] = &[
             [("fjall", EngineKind::Fjall), ("log", EngineKind::Log), ("memory", EngineKind::Memory)];
         one_of(&mut d.engine, v, &engines)
     }),
+    key("storage.memory_mb", Kind::Number, |d, v| number(&mut d.memory_mb, v, MEMORY_MB_MIN, MEMORY_MB_MAX)),
     key("storage.cache_mb", Kind::Number, |d, v| number(&mut d.cache_mb, v, 1, CACHE_MB_MAX)),
     key("storage.reserve_mb", Kind::Number, |d, v| number(&mut d.reserve_mb, v, 1, RESERVE_MB_MAX)),
     key("storage.hints_mb", Kind::Number, |d, v| number(&mut d.hints_mb, v, 1, HINTS_MB_MAX)),
@@ -125,6 +126,7 @@ pub(super) struct Draft {
     seeds: Option<Vec<String>>,
     data_dir: Option<PathBuf>,
     engine: Option<EngineKind>,
+    memory_mb: Option<u32>,
     cache_mb: Option<u32>,
     reserve_mb: Option<u32>,
     hints_mb: Option<u32>,
@@ -164,6 +166,7 @@ impl Draft {
             seeds: None,
             data_dir: None,
             engine: None,
+            memory_mb: None,
             cache_mb: None,
             reserve_mb: None,
             hints_mb: None,
@@ -233,6 +236,12 @@ impl Draft {
         if self.token.is_some() && self.token_from_file.is_some() {
             problems.push("both security.token and security.token_file are set: keep one of them".into());
         }
+        if self.engine == Some(EngineKind::Fjall) && self.memory_mb.is_some_and(|mb| mb < FJALL_MEMORY_MB_MIN)
+        {
+            problems.push(format!(
+                "storage.memory_mb is too low for the memtables of the engine fjall: use {FJALL_MEMORY_MB_MIN} or more"
+            ));
+        }
         let Some(node_id) = self.node_id else {
             let is_told = |problem: &String| problem.contains("node.id") || problem.contains(read::NO_TOML);
             if !problems.iter().any(is_told) {
@@ -256,7 +265,9 @@ impl Draft {
             seeds: self.seeds.unwrap_or_default(),
             data_dir: self.data_dir.unwrap_or_else(|| self.home.join("data")),
             engine: self.engine.unwrap_or(EngineKind::Log),
-            cache_mb: self.cache_mb.unwrap_or(CACHE_MB),
+            memory_mb: self.memory_mb,
+            nodes_on_machine: 1,
+            cache_mb: self.cache_mb,
             reserve_mb: self.reserve_mb.unwrap_or(RESERVE_MB),
             hints_mb: self.hints_mb.unwrap_or(HINTS_MB),
             without_effect: self.without_effect,
@@ -404,9 +415,9 @@ fn check_token(text: &str) -> Result<Token, String> {
     Ok(Token::from(text))
 }
 
-/// The default size of the caches. It is enough for some hundred thousand small values. Only what is used takes memory: an
-/// idle node stays well under 60 MiB.
-const CACHE_MB: u32 = 128;
+const MEMORY_MB_MIN: u32 = 16;
+const FJALL_MEMORY_MB_MIN: u32 = 96;
+const MEMORY_MB_MAX: u32 = 1 << 24;
 /// The default reserve on the disk: the space that the engine needs to merge new tables into the first level, and some
 /// more.
 const RESERVE_MB: u32 = 256;

@@ -39,8 +39,9 @@ fn a_port_in_use_is_refused_before_anything_is_touched() {
     let cluster = Cluster::start(&disk());
     let mut second = cluster.nodes[0].settings.clone();
     second.data_dir = cluster.directory.path().join("second");
-    let refused =
-        gramme_server::run::run(second.clone(), |_| panic!("it must not start")).unwrap_err().to_string();
+    let refused = gramme_server::run::run(second.clone(), None, |_| panic!("it must not start"))
+        .unwrap_err()
+        .to_string();
     let expected = format!(
         "listen.http = {:?}: the port is in use by another process: stop that process, or choose another port",
         second.http

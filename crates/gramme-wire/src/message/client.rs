@@ -271,6 +271,8 @@ pub enum Reason {
     },
     /// This node's disk cannot carry out the request; the text says why.
     Disk(String),
+    /// A node has too little memory for the request; the text says what to do.
+    OutOfMemory(String),
     /// The request asks for something that this cluster cannot do; the text says what.
     Invalid(String),
     /// This node is no home of the key, or is shutting down.
@@ -301,6 +303,7 @@ impl Reason {
             | Reason::Frozen
             | Reason::TooLate
             | Reason::Disk(_)
+            | Reason::OutOfMemory(_)
             | Reason::Unsuitable
             | Reason::HintsFull
             | Reason::Void
@@ -329,6 +332,7 @@ impl Reason {
             Reason::ContextRequired => "context_required",
             Reason::ValueTooLarge { .. } => "value_too_large",
             Reason::Disk(_) => "disk",
+            Reason::OutOfMemory(_) => "out_of_memory",
             Reason::Invalid(_) => "invalid",
             Reason::Unsuitable => "unsuitable",
             Reason::Unexpected => "precondition_failed",
@@ -379,7 +383,7 @@ impl fmt::Display for Reason {
                     "the value has {bytes} bytes, but its bucket allows {max}: see value_bytes_max of the bucket"
                 )
             }
-            Reason::Disk(cause) => write!(f, "{cause}"),
+            Reason::Disk(cause) | Reason::OutOfMemory(cause) => write!(f, "{cause}"),
             Reason::Invalid(what) => write!(f, "{what}"),
             Reason::Unsuitable => write!(
                 f,

@@ -284,6 +284,10 @@ fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
             w.u8(18);
             w.slice(&nodes.to_le_bytes());
         }
+        Reason::OutOfMemory(cause) => {
+            w.u8(19);
+            w.slice(cause.as_bytes());
+        }
     }
 }
 
@@ -312,6 +316,7 @@ fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         17 => Reason::StaleLayout,
         15 => Reason::Damaged,
         18 => Reason::Unproven(detail.u32()?),
+        19 => Reason::OutOfMemory(text(&mut detail)?),
         _ => Reason::Unavailable,
     })
 }

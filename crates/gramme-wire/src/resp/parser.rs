@@ -15,6 +15,8 @@ use gramme_core::limits::{
 #[derive(Debug, Default)]
 pub struct Parser {
     stranger: bool,
+    /// The most bytes of a command for which the node has memory, if that is a limit.
+    affordable_bytes: Option<usize>,
     /// How far into the buffer the parser has understood the present command; 0 between commands.
     at: usize,
     /// How many bytes after `at` the parser has searched for a line end.
@@ -36,6 +38,11 @@ impl Parser {
     /// Sets whether the client has yet to authenticate. Then it may send at most 10 arguments of 16 KiB.
     pub fn set_stranger(&mut self, stranger: bool) {
         self.stranger = stranger;
+    }
+
+    /// Lowers the limit of a command's bytes, for a node with little memory.
+    pub fn set_affordable_bytes(&mut self, bytes: usize) {
+        self.affordable_bytes = Some(bytes);
     }
 
     /// Takes the next whole command off the front of `buf`; returns `None` until more bytes have arrived. The caller
@@ -121,7 +128,10 @@ impl Parser {
         match usize::try_from(len) {
             Ok(len) if len > RESP_BULK_BYTES_MAX => Err(ProtocolError::BulkTooLarge(len as u64)),
             Ok(len) if self.at + len + 2 > RESP_COMMAND_BYTES_MAX => Err(ProtocolError::CommandBytes),
-            Ok(len) => Ok(Some(len)),
+            Ok(len) => match self.affordable_bytes {
+                Some(max) if self.at + len + 2 > max => Err(ProtocolError::Unaffordable(max)),
+                _ => Ok(Some(len)),
+            },
             Err(_) => Err(ProtocolError::BulkLength),
         }
     }

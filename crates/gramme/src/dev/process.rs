@@ -21,8 +21,9 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts the node whose settings and log are in `dir`. The returned [`Child`] shows when the process ends.
-    pub(crate) fn start(dir: &Path, node: usize) -> Result<(Process, Child), Failure> {
+    /// Starts the node whose settings and log are in `dir`, as one of `nodes` that share the memory of this machine. The
+    /// returned [`Child`] shows when the process ends.
+    pub(crate) fn start(dir: &Path, node: usize, nodes: usize) -> Result<(Process, Child), Failure> {
         let log = open_log(&dir.join(LOG))?;
         let errors = log.try_clone().map_err(|e| Failure::io("cannot write", &dir.join(LOG), &e))?;
         let binary = own_binary()?;
@@ -30,6 +31,7 @@ impl Process {
         command
             .args(["server", "--with-parent", "--config"])
             .arg(dir.join(SETTINGS_FILE))
+            .args(["--nodes-on-machine", &nodes.to_string()])
             .stdin(Stdio::piped())
             .stdout(log)
             .stderr(errors)

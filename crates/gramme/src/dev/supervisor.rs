@@ -107,7 +107,7 @@ pub(super) async fn supervise(cluster: DevCluster, json: bool, owned: Owned) -> 
 
 impl Supervisor {
     fn start(&mut self, node: usize) -> Result<(), Failure> {
-        let (process, mut child) = Process::start(&self.cluster.node_dir(node), node)?;
+        let (process, mut child) = Process::start(&self.cluster.node_dir(node), node, self.nodes.len())?;
         let life = self.nodes[node].life + 1;
         self.nodes[node].life = life;
         self.nodes[node].process = Some(process);

@@ -4,9 +4,9 @@
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
 use super::{Finding, Verdict, ring};
-use crate::status::{NodeProblem, node_problems, word};
+use crate::status::{NodeProblem, memory_percent, node_problems, word};
 use gramme_core::bucket::Level;
-use gramme_server::figures::counted;
+use gramme_server::figures::{bytes, counted};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, R
     let of_each = |check: fn(&str, &Json) -> Found| -> Found {
         says.iter().flat_map(|(name, says)| check(name, says)).collect()
     };
-    let checks: [(&'static str, Found, &str); 14] = [
+    let checks: [(&'static str, Found, &str); 15] = [
         (
             "nodes",
             node_problems(overview).into_iter().map(problem).collect(),
@@ -38,6 +38,7 @@ pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, R
         ("clocks", vec![clocks::judge(readings)], ""),
         ("syncs", of_each(syncs), "syncs are quick wherever they were measured"),
         ("space", of_each(space), "the disks have room"),
+        ("memory", memory(&says), "no node reports its memory, as earlier releases do not"),
         ("files", of_each(files), "the nodes may open enough files"),
         (
             "layout",
@@ -158,6 +159,25 @@ fn space(name: &str, says: &Json) -> Found {
     };
     let judged = judge_space(name, free, bytes, figure("disk_reserve_bytes").unwrap_or(0));
     if judged.0 == Fine { Found::new() } else { vec![judged] }
+}
+
+/// Reports the node that is closest to its memory limit. The check `nodes` says what to do about it.
+fn memory(statuses: &[(&str, &Json)]) -> Found {
+    let measured =
+        statuses.iter().filter_map(|(name, status)| Some((memory_percent(status)?, name, &status["memory"])));
+    let fullest = measured.max_by_key(|(percent, _, memory)| (memory["pressure"] != "normal", *percent));
+    let Some((percent, name, memory)) = fullest else { return Found::new() };
+    let verdict = match memory["pressure"].as_str() {
+        Some("normal") => Fine,
+        Some("high") => Warn,
+        _ => Bad,
+    };
+    let limit = bytes(memory["limit_bytes"].as_u64().unwrap_or(0));
+    let source = word(&memory["limit_source"]);
+    vec![(
+        verdict,
+        format!("the fullest node, {name}, uses {percent}% of its limit of {limit}, which {source} sets"),
+    )]
 }
 
 fn files(name: &str, says: &Json) -> Found {
@@ -294,7 +314,7 @@ mod tests {
     #[test]
     fn whatever_is_wrong_is_named_with_what_to_do() {
         type Change = fn(&mut Json);
-        let cases: [(&str, Verdict, &str, Change); 10] = [
+        let cases: [(&str, Verdict, &str, Change); 11] = [
             ("nodes", Bad, "n1: it is down: start it again", |node| {
                 node["colour"] = "red".into();
                 node["says"] = Json::Null;
@@ -325,6 +345,11 @@ mod tests {
             }),
             ("space", Bad, "n1 has 1.0 MiB of 100 GiB free", |node| {
                 node["says"]["machine"]["disk_free_bytes"] = (1 << 20).into();
+            }),
+            ("memory", Warn, "n1, uses 80% of its limit of 100 MiB, which ulimit -d sets", |node| {
+                node["says"]["memory"] = json!({
+                    "used_bytes": 80 << 20, "limit_bytes": 100 << 20, "limit_source": "ulimit -d", "pressure": "high",
+                });
             }),
             ("files", Warn, "n1 may open 1024 files", |node| {
                 node["says"]["machine"]["files_max"] = 1024.into();

@@ -30,6 +30,8 @@ pub(super) fn answered(view: &View, load: Option<&Load>, time_ms: u64) -> Json {
             "stored_bytes": says["store"]["stored_bytes"],
             "disk_bytes": says["machine"]["disk_bytes"],
             "disk_free_bytes": says["machine"]["disk_free_bytes"],
+            "memory_used_bytes": says["memory"]["used_bytes"],
+            "memory_limit_bytes": says["memory"]["limit_bytes"],
             "problems": node["problems"],
         })
     });

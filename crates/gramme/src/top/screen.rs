@@ -205,6 +205,17 @@ impl Member<'_> {
         (if is_out { Paint::Warn } else { Paint::Plain }, percent(carries))
     }
 
+    /// Shows how much of its memory limit the node uses.
+    fn memory(&self) -> Cell {
+        let Some(percent) = crate::status::memory_percent(&self.node["says"]) else { return nothing() };
+        let paint = match self.node["says"]["memory"]["pressure"].as_str() {
+            Some("normal") => Paint::Plain,
+            Some("high") => Paint::Warn,
+            _ => Paint::Bad,
+        };
+        (paint, format!("{percent}%"))
+    }
+
     /// Shows the free disk space, marked by the same limits as in `gramme doctor`.
     fn free(&self) -> Cell {
         let Some(free) = self.says("machine", "disk_free_bytes") else { return nothing() };
@@ -262,6 +273,7 @@ fn columns_of(shown: &Shown<'_>, members: &[Member<'_>]) -> Vec<Column> {
             member.says("store", "stored_bytes").map_or_else(nothing, |stored| plain(bytes(stored)))
         }),
         column("FREE", false, 4, blank(), &|member| member.free()),
+        column("MEM", false, 3, blank(), &|member| member.memory()),
     ]);
     columns
 }
@@ -383,6 +395,7 @@ mod tests {
             "store": { "tombstones": 3, "stored_bytes": 2 << 20 },
             "audits": { "oldest_ms": 61_000, "missing": 0, "different": 0 },
             "machine": { "disk_free_bytes": 5u64 << 30, "disk_reserve_bytes": 1 << 30 },
+            "memory": { "used_bytes": 420, "limit_bytes": 1000, "pressure": "normal" },
             "latency": { "get": [[400, gets], [12_400, gets / 50]], "put": [[1600, puts]] },
         })
     }
@@ -433,10 +446,10 @@ mod tests {
             "HEALTHY   2 of 2 nodes up",
             "08:12:05 UTC, 2 s ago, seen from n0; cluster c1, N=2, 256 partitions",
             "",
-            "NODE  ZONE  STATE  GET/S  P50  P99  P99.9  PUT/S  P50  P99  P99.9  HINTS  TOMBSTONES   LOAD   FAIR   STORED     FREE",
+            "NODE  ZONE  STATE  GET/S  P50  P99  P99.9  PUT/S  P50  P99  P99.9  HINTS  TOMBSTONES   LOAD   FAIR   STORED     FREE  MEM",
             "all                2,142  0.4   12     12    1.0  1.6  1.6    1.6      0           6                4.0 MiB",
-            "n0    z1    up       102  0.4   12     12      0    -    -      -      0           3  10.0%  50.0%  2.0 MiB  5.0 GiB",
-            "n1    z1    up     2,040  0.4   12     12    1.0  1.6  1.6    1.6      0           3  90.0%  50.0%  2.0 MiB  5.0 GiB",
+            "n0    z1    up       102  0.4   12     12      0    -    -      -      0           3  10.0%  50.0%  2.0 MiB  5.0 GiB  42%",
+            "n1    z1    up     2,040  0.4   12     12    1.0  1.6  1.6    1.6      0           3  90.0%  50.0%  2.0 MiB  5.0 GiB  42%",
             "",
             "hints    none is kept for another node",
             "refills  no node is being refilled",
@@ -462,7 +475,7 @@ mod tests {
             "{whole:?}"
         );
         let head = |columns: usize| text(&view, at(3), None, columns, 24)[3].split_whitespace().count();
-        assert_eq!([130, 80, 48, 30].map(head), [17, 11, 6, 4]);
+        assert_eq!([130, 80, 48, 30].map(head), [18, 12, 6, 4]);
         assert_eq!(text(&view, at(3), None, 30, 24)[3], "NODE  STATE  GET/S  PUT/S");
     }
 

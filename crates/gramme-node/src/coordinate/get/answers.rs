@@ -25,6 +25,9 @@ impl Reading {
             Answer::Said(PeerReply::Refused { failure }) => {
                 self.damaged |= failure.reason == Reason::Damaged;
                 self.fail(from, &failure.reason.to_string());
+                if matches!(failure.reason, Reason::OutOfMemory(_)) {
+                    self.out_of_memory = Some(failure.reason);
+                }
             }
             other => self.fail(from, &other.to_string()),
         }

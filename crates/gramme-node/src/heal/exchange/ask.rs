@@ -12,6 +12,7 @@
 
 use crate::heal::closing;
 use crate::heal::exchange::refill;
+use crate::memory::Pressure;
 use crate::probe::{Probe, Work};
 use crate::replica::Replica;
 use crate::shard::{Node, fetch};
@@ -46,6 +47,9 @@ pub(crate) fn next(node: &Node) {
         if full && !replica.awaited(&node.co_homes(partition)).contains(&peer) {
             continue;
         }
+        if waits_for_memory(node, partition) {
+            continue;
+        }
         // While transfers are paused, a new home does not begin to pull. The next round asks for this session again.
         if full && replica.is_filling() && node.0.transfers.paused.get() {
             continue;
@@ -69,6 +73,14 @@ pub(crate) fn next(node: &Node) {
     }
 }
 
+/// Whether a session should wait until there is memory for what it brings. A node that is out of memory still pulls now and then:
+/// it needs the deletes that it has missed, and no home can remove a tombstone before all have seen it.
+fn waits_for_memory(node: &Node, partition: PartitionId) -> bool {
+    let refused_at = node.0.exchange.out_of_memory_at.borrow().get(&partition).copied();
+    let was_refused = refused_at.is_some_and(|at| node.0.env.now().since(at) < OUT_OF_MEMORY_PAUSE);
+    was_refused && node.0.store.is_under(Pressure::Critical)
+}
+
 /// Asks for a failed session again after a pause. Does nothing if another call is already waiting to ask for the same
 /// session.
 async fn again(node: &Node, partition: PartitionId, peer: NodeId) {
@@ -90,6 +102,9 @@ pub(crate) async fn pull(
     of: PullOf,
 ) -> Result<Brought, Reason> {
     let replica = node.home(partition).ok_or(Reason::Unsuitable)?;
+    if waits_for_memory(node, partition) {
+        return Err(Reason::Overloaded);
+    }
     let _place = PullSlot::take(node, (partition, peer, of)).ok_or(Reason::Overloaded)?;
     let result = run(node, &replica, partition, peer, of, false).await;
     node.0.env.probe(Probe::PullEnded { whole: result.is_ok() });
@@ -130,7 +145,7 @@ struct Asking<'a> {
     blind: bool,
     /// Whether a record was refused because it has a void dot.
     void: bool,
-    /// Whether this home's own disk failed or elements did not come, so that a record is still missing here.
+    /// Whether this home's own disk failed, its memory was full or elements did not come, so that a record is still missing here.
     unsaved: bool,
     brought: Brought,
 }
@@ -270,6 +285,14 @@ impl Asking<'_> {
             if fetched > held {
                 self.node.admission().slice(self.work, (fetched - held) as u64).await;
             }
+            if let Err(Reason::OutOfMemory(_)) = merged {
+                self.node
+                    .0
+                    .exchange
+                    .out_of_memory_at
+                    .borrow_mut()
+                    .insert(self.partition, self.node.0.env.now());
+            }
             self.void |= matches!(merged, Err(Reason::Void));
             match (merged, &decoded) {
                 (Ok(()), _) => {
@@ -282,8 +305,8 @@ impl Asking<'_> {
                 // count as seen.
                 (Err(cause), broken) => {
                     self.brought.broken += 1;
-                    self.unsaved |=
-                        broken.is_some() && matches!(cause, Reason::Disk(_) | Reason::Unavailable);
+                    self.unsaved |= broken.is_some()
+                        && matches!(cause, Reason::Disk(_) | Reason::OutOfMemory(_) | Reason::Unavailable);
                     self.blind |= broken.is_none();
                     if let Some(broken) = broken {
                         self.sigma.remove(&broken.clock);
@@ -353,6 +376,8 @@ impl Asking<'_> {
 
 /// How long a new home waits after a failed session before it asks the same peer again.
 const AGAIN: Duration = Duration::from_millis(300);
+/// How long a node that is out of memory waits before it pulls a partition again whose records it had to refuse.
+const OUT_OF_MEMORY_PAUSE: Duration = Duration::from_secs(10);
 /// How many bytes are merged before the asker waits for the next slice of background work.
 const SLICE_BYTES: u64 = 64 << 10;
 /// How often a merge is tried while the store has no room, and the pause between two tries.

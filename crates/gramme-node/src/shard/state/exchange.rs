@@ -24,6 +24,8 @@ pub(crate) struct Exchange {
     pub(crate) asking: RefCell<BTreeSet<(PartitionId, NodeId, PullOf)>>,
     /// Sessions that have just failed while a home is being filled. This shard asks for them again in a moment.
     pub(crate) resting: RefCell<BTreeSet<(PartitionId, NodeId)>>,
+    /// When a session of a partition last brought records for which the memory was too full.
+    pub(crate) out_of_memory_at: RefCell<BTreeMap<PartitionId, Mono>>,
     /// The sessions that this shard serves, by number, and when each expires unless its asker requests another page.
     serving: RefCell<BTreeMap<u64, (Rc<Session>, Mono)>>,
     remembered_at: Cell<Mono>,

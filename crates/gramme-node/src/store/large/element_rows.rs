@@ -30,6 +30,7 @@ impl Store {
         if stored.record().summaries().next().is_none() {
             return Ok(None);
         }
+        self.check_load(stored.record().summaries().map(|(_, summary)| &**summary))?;
         let (mut all, mut is_sound) = (Vec::new(), true);
         let mut pages = pages_of(row);
         while let Some(page) = pages.next(|scan| self.env.engine().scan(scan)).await? {

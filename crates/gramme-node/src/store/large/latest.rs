@@ -5,7 +5,7 @@ use crate::env::Mono;
 use crate::store::cache::ByRow;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
-use gramme_core::limits::{COLLECTION_STATES_BYTES_MIN, COLLECTIONS_IN_USE_TIMES};
+use gramme_core::limits::COLLECTIONS_IN_USE_TIMES;
 use std::collections::BTreeMap;
 
 pub(super) struct Latest<T> {
@@ -15,6 +15,8 @@ pub(super) struct Latest<T> {
     uses: u64,
     /// The count of uses at the last two calls of [`Latest::age`]. A row that was not used since the earlier one is idle.
     aged: [u64; 2],
+    /// The count of uses at the last call of [`Latest::take_was_used`].
+    checked: u64,
     bytes: u64,
     bytes_max: u64,
 }
@@ -29,11 +31,10 @@ pub(super) struct Held<T> {
 }
 
 impl<T> Latest<T> {
-    /// Makes an empty list that takes about as much memory as the cache.
-    pub(super) fn new(seed: u64, cache_bytes: usize) -> Latest<T> {
+    /// Makes an empty list that takes about so much memory.
+    pub(super) fn new(seed: u64, bytes_max: u64) -> Latest<T> {
         let rows = ByRow::with_hasher(FixedState::with_seed(seed));
-        let bytes_max = COLLECTION_STATES_BYTES_MIN.max(cache_bytes as u64);
-        Latest { rows, used: BTreeMap::new(), uses: 0, aged: [0; 2], bytes: 0, bytes_max }
+        Latest { rows, used: BTreeMap::new(), uses: 0, aged: [0; 2], checked: 0, bytes: 0, bytes_max }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -85,6 +86,18 @@ impl<T> Latest<T> {
         Some(held)
     }
 
+    /// Whether any collection was used since the last call.
+    pub(super) fn take_was_used(&mut self) -> bool {
+        std::mem::replace(&mut self.checked, self.uses) != self.uses
+    }
+
+    /// Drops all collections except the `kept` that were used last.
+    pub(super) fn evict(&mut self, kept: usize) {
+        while let Some((_, oldest)) = self.used.first_key_value().filter(|_| self.rows.len() > kept) {
+            self.take(&oldest.clone());
+        }
+    }
+
     pub(super) fn age(&mut self) {
         self.aged = [self.aged[1], self.uses];
         self.trim();
@@ -109,10 +122,10 @@ mod tests {
 
     #[test]
     fn collections_in_use_do_not_push_each_other_out() {
-        let mut large = Latest::new(1, 0);
+        let mut large = Latest::new(1, 1000);
         let row = |n: u8| Bytes::from(vec![n]);
         for n in 0..6 {
-            large.note(&row(n), (), COLLECTION_STATES_BYTES_MIN);
+            large.note(&row(n), (), 1000);
         }
         assert_eq!(large.rows.len() as u64, COLLECTIONS_IN_USE_TIMES);
         large.age();

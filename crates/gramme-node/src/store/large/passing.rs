@@ -36,7 +36,11 @@ impl Passing {
     }
 
     pub(super) fn expire(&mut self, now: Mono) {
-        let is_old = |(at, _): &(Mono, Name)| now.since(*at) >= Duration::from_millis(COLLECTION_STATE_MS);
+        self.expire_after(Duration::from_millis(COLLECTION_STATE_MS), now);
+    }
+
+    pub(super) fn expire_after(&mut self, age: Duration, now: Mono) {
+        let is_old = |(at, _): &(Mono, Name)| now.since(*at) >= age;
         while self.order.len() > COLLECTION_STATES_MAX || self.order.front().is_some_and(is_old) {
             let (_, name) = self.order.pop_front().expect("the order has one");
             let (_, times) = self.states.get_mut(&name).expect("a state stays while it stands in the order");

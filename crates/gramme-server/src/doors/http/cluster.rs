@@ -125,6 +125,7 @@ pub(super) async fn status_json(service: &Service) -> Value {
             "reclaim_blocked_by": blocking,
             "holes": shards.iter().map(|shard| shard.holes).sum::<usize>(),
         },
+        "memory": service.memory.json(),
         "audits": {
             "oldest_ms": shards.iter().map(|shard| shard.audits.oldest_ms).max(),
             "verified_ms": shards.iter().filter_map(|shard| shard.audits.verified_ms).max(),

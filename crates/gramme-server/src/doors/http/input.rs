@@ -245,11 +245,18 @@ pub(super) async fn body_up_to(
     headers: &HeaderMap,
     mut body: Body,
 ) -> Result<(Bytes, MemoryPermit), Problem> {
+    let affordable = service.memory.budget.body_bytes();
+    let refusal = move |bytes: Option<usize>| match bytes {
+        Some(bytes) if bytes > bytes_max => too_large(Some(bytes)),
+        _ if affordable < bytes_max => unaffordable(affordable),
+        _ => too_large(bytes),
+    };
+    let bytes_max = bytes_max.min(affordable);
     let mut room = service.rooms.room();
     let announced = text_of(headers, "content-length")?.and_then(|text| text.parse::<usize>().ok());
     let too_much = announced.filter(|&bytes| bytes > bytes_max);
     if too_much.is_some() && headers.contains_key(header::EXPECT) {
-        return Err(too_large(too_much));
+        return Err(refusal(too_much));
     }
     let expected = if too_much.is_some() { 0 } else { announced.unwrap_or(0) };
     grow(&mut room, expected).await?;
@@ -261,7 +268,7 @@ pub(super) async fn body_up_to(
         let Ok(piece) = frame.into_data() else { continue };
         received += piece.len();
         if received > bytes_max + LINGER_BYTES_MAX {
-            return Err(too_large(announced));
+            return Err(refusal(announced));
         }
         if too_much.is_some() || received > bytes_max {
             (first, whole) = (Bytes::new(), BytesMut::new());
@@ -279,7 +286,7 @@ pub(super) async fn body_up_to(
         }
     }
     if received > bytes_max {
-        return Err(too_large(Some(received)));
+        return Err(refusal(Some(received)));
     }
     room.begin(received).await;
     Ok((if whole.is_empty() { first } else { whole.freeze() }, room))
@@ -303,6 +310,16 @@ pub(super) async fn object(body: Body, example: &str) -> Result<Map<String, Valu
         Ok(Value::Object(object)) => Ok(object),
         _ => Err(wrong()),
     }
+}
+
+fn unaffordable(bytes_max: usize) -> Problem {
+    Problem::refused(
+        StatusCode::INSUFFICIENT_STORAGE,
+        "out_of_memory",
+        format!(
+            "the body has more than {bytes_max} bytes, the most that this node's memory limit allows: send less at once, or raise storage.memory_mb"
+        ),
+    )
 }
 
 fn too_large(bytes: Option<usize>) -> Problem {

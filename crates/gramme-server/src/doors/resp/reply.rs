@@ -4,8 +4,8 @@ use super::numbers::double_text;
 use crate::metrics;
 use bytes::Bytes;
 use gramme_core::Outcome;
-use gramme_wire::Failure;
 use gramme_wire::resp::{Replies, Version};
+use gramme_wire::{Failure, Reason};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Reply {
@@ -139,6 +139,10 @@ fn write_pairs(pairs: &[(Reply, Reply)], are_apart: bool, replies: &mut Replies<
 /// with this code only if nothing was changed and a later attempt may succeed.
 fn failed_text(failure: &Failure) -> String {
     let again = failure.outcome == Outcome::NotApplied && failure.reason.retryable();
-    let code = if again { "TRYAGAIN" } else { "ERR" };
+    let code = match failure.reason {
+        Reason::OutOfMemory(_) => "OOM",
+        _ if again => "TRYAGAIN",
+        _ => "ERR",
+    };
     format!("{code} {failure} (outcome={})", failure.outcome)
 }

@@ -312,6 +312,7 @@ fn failure() -> impl Strategy<Value = Failure> {
         Just(Reason::ContextRequired),
         (any::<u64>(), any::<u64>()).prop_map(|(bytes, max)| Reason::ValueTooLarge { bytes, max }),
         ".{0,30}".prop_map(Reason::Disk),
+        ".{0,30}".prop_map(Reason::OutOfMemory),
         ".{0,30}".prop_map(Reason::Invalid),
         Just(Reason::Unsuitable),
         Just(Reason::HintsFull),

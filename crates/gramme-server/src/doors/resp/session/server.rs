@@ -8,7 +8,7 @@ use crate::doors::resp::reply::Reply;
 use crate::doors::resp::word;
 use crate::keys::buckets;
 use crate::mailbox::Door;
-use crate::metrics::memory;
+use crate::memory::status_bytes;
 use crate::service::Service;
 use crate::tally::RedisTally;
 use bytes::Bytes;
@@ -29,6 +29,7 @@ pub(in crate::doors::resp) fn config(args: &[Bytes]) -> Reply {
             };
             let limits = [
                 ("databases", DATABASES as u64),
+                ("maxmemory", 0),
                 ("proto-max-bulk-len", VALUE_BYTES_MAX as u64),
                 ("slowlog-log-slower-than", 1000 * SLOW_COMMAND_MS),
                 ("slowlog-max-len", SLOW_COMMANDS_MAX as u64),
@@ -42,6 +43,9 @@ pub(in crate::doors::resp) fn config(args: &[Bytes]) -> Reply {
                 wanted.map(|(name, value)| (Reply::Text(name.into()), Reply::Text(value.into()))).collect(),
             )
         }
+        ("set", [name, ..]) if word(name) == "maxmemory" => Reply::err(
+            "CONFIG SET failed (possibly related to argument 'maxmemory') - can't set immutable config: set storage.memory_mb and restart the node",
+        ),
         ("set", [name, ..]) => Reply::err(format_args!(
             "CONFIG SET failed (possibly related to argument '{}') - can't set immutable config",
             String::from_utf8_lossy(name)
@@ -111,7 +115,7 @@ async fn sections(service: &Service) -> Vec<(&'static str, Vec<Line>)> {
                 ("blocked_clients", (Arc::strong_count(&service.redis.blocked) - 1).to_string()),
             ],
         ),
-        ("Memory", memory_lines()),
+        ("Memory", memory_lines(service)),
         (
             "Persistence",
             vec![
@@ -154,13 +158,25 @@ async fn sections(service: &Service) -> Vec<(&'static str, Vec<Line>)> {
     ]
 }
 
-/// Returns what the process takes in memory, if the system says.
-fn memory_lines() -> Vec<Line> {
+/// Returns what the process takes in memory, and its limit.
+fn memory_lines(service: &Service) -> Vec<Line> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let figure = |name, of| memory(&status, of).map(|bytes| (name, format!("{bytes:.0}")));
-    let figures = [("used_memory", "VmRSS:"), ("used_memory_rss", "VmRSS:"), ("used_memory_peak", "VmHWM:")];
-    let known = figures.into_iter().filter_map(|(name, of)| figure(name, of));
-    known.chain([("maxmemory", "0".into()), ("maxmemory_policy", "noeviction".into())]).collect()
+    let memory = service.memory.read();
+    let figures = [
+        ("used_memory", "used_memory_human", Some(memory.used_bytes)),
+        ("used_memory_rss", "used_memory_rss_human", status_bytes(&status, "VmRSS:")),
+        ("used_memory_peak", "used_memory_peak_human", Some(service.memory.peak_bytes())),
+        ("maxmemory", "maxmemory_human", Some(memory.limits.limit_bytes)),
+    ];
+    let mut lines = Vec::new();
+    for (name, human_name, bytes) in figures {
+        let Some(bytes) = bytes else { continue };
+        let (unit, shift) = if bytes < 1 << 30 { ('M', 20) } else { ('G', 30) };
+        lines.push((name, bytes.to_string()));
+        lines.push((human_name, format!("{:.2}{unit}", bytes as f64 / f64::from(1 << shift))));
+    }
+    lines.push(("maxmemory_policy", "noeviction".into()));
+    lines
 }
 
 /// Returns the processor time that the process has taken, in seconds, if the system says.
@@ -191,10 +207,9 @@ const TICKS_PER_S: f64 = 100.0;
 /// The release of Redis that this door imitates, for clients that check it.
 pub(super) const REDIS_VERSION: &str = "7.2.5";
 /// The parameters that tools ask for, with the values that describe this node best.
-const PARAMETERS: [(&str, &str); 6] = [
+const PARAMETERS: [(&str, &str); 5] = [
     ("save", ""),
     ("appendonly", "yes"),
-    ("maxmemory", "0"),
     ("maxmemory-policy", "noeviction"),
     ("timeout", "0"),
     ("replica-read-only", "no"),

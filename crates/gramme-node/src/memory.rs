@@ -1,0 +1,139 @@
+//! Decides by the memory in use which changes a node still takes (`docs/storage.md#memory`).
+//!
+//! A node refuses clients' writes a little sooner than those that other nodes replicate. So if all homes fill up together,
+//! the coordinator refuses a write before anything is stored, and the client learns that it was not applied.
+
+/// How close a node is to running out of memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
+    #[default]
+    Normal,
+    /// The node warns.
+    High,
+    /// It refuses clients' writes and hints that need more memory.
+    Full,
+    /// It also refuses records from other nodes that need more.
+    Critical,
+    /// It also refuses deletes, since a tombstone takes memory until all homes have seen it.
+    Exhausted,
+}
+
+impl Pressure {
+    /// All levels, from the lowest.
+    pub const ALL: [Pressure; 5] =
+        [Pressure::Normal, Pressure::High, Pressure::Full, Pressure::Critical, Pressure::Exhausted];
+
+    /// Returns the word for the level in the status.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Pressure::Normal => "normal",
+            Pressure::High => "high",
+            Pressure::Full => "full",
+            Pressure::Critical => "critical",
+            Pressure::Exhausted => "exhausted",
+        }
+    }
+}
+
+/// The memory of the whole process at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Memory {
+    pub pressure: Pressure,
+    pub used_bytes: u64,
+    pub limits: MemoryLimits,
+}
+
+impl Memory {
+    /// The memory of a node that nobody measures.
+    pub const UNLIMITED: Memory = Memory {
+        pressure: Pressure::Normal,
+        used_bytes: 0,
+        limits: MemoryLimits { limit_bytes: u64::MAX, ceiling_bytes: u64::MAX },
+    };
+
+    /// Whether the process can allocate so many bytes for a moment without being ended by the system.
+    pub fn can_allocate(&self, bytes: u64) -> bool {
+        self.used_bytes.saturating_add(bytes) <= self.limits.ceiling_bytes
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryLimits {
+    /// `storage.memory_mb`: data never takes the node beyond it.
+    pub limit_bytes: u64,
+    /// A little less than the system allows. Reads and deletes may use the memory between the limit and this.
+    pub ceiling_bytes: u64,
+}
+
+impl MemoryLimits {
+    /// Returns the pressure with `used_bytes` allocated and `resident_bytes` in RAM, which are more if the heap is
+    /// fragmented. A level that was reached `before` lasts until use is clearly below it, so that the node does not flap.
+    pub fn pressure(&self, used_bytes: u64, resident_bytes: u64, before: Pressure) -> Pressure {
+        let has_reached = |level: Pressure, percent: u64| {
+            used_bytes >= self.percent(if before >= level { percent - HYSTERESIS_PERCENT } else { percent })
+        };
+        if used_bytes >= self.ceiling_bytes {
+            Pressure::Exhausted
+        } else if resident_bytes >= self.ceiling_bytes || has_reached(Pressure::Critical, CRITICAL_PERCENT) {
+            Pressure::Critical
+        } else if has_reached(Pressure::Full, FULL_PERCENT) {
+            Pressure::Full
+        } else if has_reached(Pressure::High, HIGH_PERCENT) {
+            Pressure::High
+        } else {
+            Pressure::Normal
+        }
+    }
+
+    /// The use from which clients' writes are refused.
+    pub fn full_bytes(&self) -> u64 {
+        self.percent(FULL_PERCENT)
+    }
+
+    /// The most memory that one collection may take. A full node must still be able to load it, to read or delete it.
+    pub fn collection_bytes(&self) -> u64 {
+        self.limit_bytes / 6
+    }
+
+    /// The memory for each of a shard's two caches of large collections, without those that are in use.
+    pub(crate) fn collection_cache_bytes(&self, shards: usize) -> u64 {
+        self.limit_bytes / 16 / shards as u64
+    }
+
+    fn percent(&self, percent: u64) -> u64 {
+        self.limit_bytes / 100 * percent
+    }
+}
+
+const HIGH_PERCENT: u64 = 75;
+const FULL_PERCENT: u64 = 90;
+const CRITICAL_PERCENT: u64 = 96;
+const HYSTERESIS_PERCENT: u64 = 2;
+
+#[cfg(test)]
+mod tests {
+    use super::Pressure::*;
+    use super::*;
+
+    const LIMITS: MemoryLimits = MemoryLimits { limit_bytes: 1000, ceiling_bytes: 1200 };
+
+    #[test]
+    fn memory_pressure_rises_with_use_and_falls_a_little_later() {
+        let mut pressure = Normal;
+        let rising =
+            [(749, Normal), (750, High), (899, High), (900, Full), (960, Critical), (1199, Critical)];
+        let falling =
+            [(1199, Critical), (940, Critical), (939, Full), (880, Full), (879, High), (729, Normal)];
+        for (used, expected) in rising.into_iter().chain([(1200, Exhausted)]).chain(falling) {
+            pressure = LIMITS.pressure(used, used, pressure);
+            assert_eq!(pressure, expected, "with {used} bytes");
+        }
+    }
+
+    #[test]
+    fn fragmented_memory_stops_growth_but_not_deletes() {
+        assert_eq!(LIMITS.pressure(500, 1199, Normal), Normal);
+        assert_eq!(LIMITS.pressure(500, 1200, Normal), Critical);
+        assert_eq!(LIMITS.pressure(500, 1100, Critical), Normal);
+    }
+}

@@ -1,0 +1,194 @@
+//! What a node takes and refuses while its memory is full.
+
+use crate::world::*;
+use bytes::Bytes;
+use gramme_core::bucket::Level;
+use gramme_core::codec::encode_record;
+use gramme_core::collection::{Edit, Edits, Kind, To};
+use gramme_core::limits::EXCHANGE_MS;
+use gramme_core::seen::SeenRow;
+use gramme_core::{Content, Context, Frontier, Incarnation, Key, Outcome, Record, RequestId, Seen};
+use gramme_node::request::{Get, Request};
+use gramme_node::{Memory, MemoryLimits, Pressure};
+use gramme_wire::{
+    Body, Compared, Difference, Failure, Generation, PeerReply, PeerRequest, PullPage, Pulled, Put, Reason,
+};
+
+const LIMITS: MemoryLimits = MemoryLimits { limit_bytes: 6 << 20, ceiling_bytes: 8 << 20 };
+
+fn set_pressure(story: &Story, pressure: Pressure) {
+    story.world.memory.set(Memory { pressure, used_bytes: 0, limits: LIMITS });
+}
+
+fn out_of_memory() -> PeerReply {
+    refuse(Reason::OutOfMemory("full".to_owned()))
+}
+
+/// Answers every request to a peer with `reply`, until the node is silent.
+fn answer_all(story: &Story, reply: impl Fn(&Said) -> PeerReply) {
+    while let said = story.heard()
+        && !said.is_empty()
+    {
+        said.iter().for_each(|said| story.answers(said, reply(said)));
+    }
+}
+
+/// Runs a write that no other node will coordinate. They have nothing of the key, and take what this node replicates.
+fn write_here(story: &Story, put: Put) -> Pending {
+    let pending = story.asks(write(put));
+    answer_all(story, |said| match said.body {
+        Body::Request(PeerRequest::Merge { .. }) => PeerReply::Merge,
+        Body::Request(PeerRequest::Read { .. }) => holds(&Record::new()),
+        _ => out_of_memory(),
+    });
+    pending
+}
+
+fn assert_out_of_memory(failure: Failure, outcome: Outcome) {
+    assert!(matches!(failure.reason, Reason::OutOfMemory(_)), "{failure:?}");
+    assert_eq!(failure.outcome, outcome);
+}
+
+/// Whether the node stores a record that a peer sends.
+fn takes(story: &Story, name: &str, record: &Record, hint_for: Option<usize>) -> bool {
+    let hint_for = hint_for.map(|home| story.list[home]);
+    let merge = PeerRequest::merge(key(name), encode_record(record), hint_for, Frontier::none());
+    story.peer_says(story.list[1], 9, 500_000, merge);
+    match story.heard().into_iter().rfind(|said| said.correlation == 9).map(|said| said.body) {
+        Some(Body::Reply(PeerReply::Merge)) => true,
+        Some(Body::Reply(PeerReply::Refused { failure })) => {
+            assert_out_of_memory(*failure, Outcome::NotApplied);
+            false
+        }
+        other => panic!("it should answer the merge: {other:?}"),
+    }
+}
+
+fn hash() -> Key {
+    Key::new("default", b"hash").unwrap()
+}
+
+fn edit(fields: std::ops::Range<u32>, to: To, request: u128) -> Put {
+    let list = fields.map(|n| Edit { name: n.to_string().into(), to: to.clone() }).collect();
+    let edits = Some(Edits { kind: Kind::Hash, clears: false, list });
+    let put = Put::new(hash(), Content::Value(Bytes::new()), RequestId(request));
+    Put { edits, context: Some(Context::blind()), ..put }
+}
+
+#[test]
+fn full_memory_refuses_growth_and_takes_deletes_until_memory_is_free() {
+    let story = Story::at_home();
+    let written = write_here(&story, put("old", "value", 1)).done();
+    set_pressure(&story, Pressure::Full);
+    assert_out_of_memory(write_here(&story, put("new", "v", 2)).failure(), Outcome::NotApplied);
+    assert!(story.shows("new").1.is_empty());
+
+    write_here(&story, Put { context: Some(written.context), ..put("old", "small", 3) }).done();
+    assert_eq!(values_of(&story.shows("old").1), ["small"]);
+    set_pressure(&story, Pressure::Exhausted);
+    assert_out_of_memory(write_here(&story, delete("old", 4)).failure(), Outcome::NotApplied);
+    set_pressure(&story, Pressure::Critical);
+    write_here(&story, delete("old", 5)).done();
+
+    set_pressure(&story, Pressure::High);
+    write_here(&story, put("new", "v", 6)).done();
+}
+
+#[test]
+fn a_write_that_other_homes_have_no_memory_for_may_have_been_applied() {
+    let story = Story::at_home();
+    let pending = story.asks(write(put("k", "v", 1)));
+    answer_all(&story, |_| out_of_memory());
+    assert_out_of_memory(pending.failure(), Outcome::MaybeApplied);
+}
+
+#[test]
+fn replicated_writes_may_use_more_memory_than_hints_but_not_all() {
+    let (home, fallback) = (Story::at_home(), Story::at_fallback());
+    [&home, &fallback].into_iter().for_each(|story| set_pressure(story, Pressure::Full));
+    assert!(takes(&home, "a", &foreign(9, 1, "v"), None));
+    assert!(!takes(&fallback, "a", &foreign(9, 1, "v"), Some(0)));
+    set_pressure(&home, Pressure::Critical);
+    assert!(!takes(&home, "b", &foreign(9, 2, "v"), None));
+    assert!(home.shows("b").1.is_empty());
+}
+
+/// The first write after a restart adds a coordinator to the collection's metadata, which is larger than a short field.
+#[test]
+fn full_memory_lets_a_restarted_node_remove_an_element() {
+    let story = Story::at_home();
+    write_here(&story, edit(0..3, To::Value(Bytes::new()), 1)).done();
+    let story = story.with_a_cold_cache();
+    set_pressure(&story, Pressure::Full);
+    write_here(&story, edit(0..1, To::Gone, 2)).done();
+    let added = write_here(&story, edit(5..6, To::Value(Bytes::new()), 3));
+    assert_out_of_memory(added.failure(), Outcome::NotApplied);
+}
+
+#[test]
+fn a_collection_grows_and_loads_only_while_it_fits_into_memory() {
+    let story = Story::at_only_home();
+    set_pressure(&story, Pressure::Normal);
+    let value = To::Value(vec![b'x'; 1000].into());
+    write_here(&story, edit(0..500, value.clone(), 1)).done();
+    assert_out_of_memory(write_here(&story, edit(500..1000, value, 2)).failure(), Outcome::NotApplied);
+
+    let story = story.with_a_cold_cache();
+    let read = || story.asks(Request::Get(Get { r: Some(Level::One), ..Get::new(hash()) }));
+    let used_bytes = LIMITS.ceiling_bytes - 1000;
+    story.world.memory.set(Memory { pressure: Pressure::Critical, used_bytes, limits: LIMITS });
+    assert_out_of_memory(read().failure(), Outcome::NotApplied);
+    set_pressure(&story, Pressure::Critical);
+    assert_eq!(read().got().record.large_collections().map(|elements| elements.len()).sum::<usize>(), 500);
+}
+
+/// Tells the node that a peer has seen two writes, in two rounds of digests. Returns the pull that it begins.
+fn pull_after_digests(story: &Story, seen: &Seen) -> Option<Said> {
+    (0..2).find_map(|_| {
+        story.pass_ms(EXCHANGE_MS * 5 / 4);
+        let digests = story.digests_to(story.list[1]).unwrap();
+        let difference = Some(Difference { seen: seen.clone(), closed: 0, remembered: None });
+        let compared = vec![Compared { partition: PARTITION, generation: GENERATION, difference }];
+        story.answers(&digests, PeerReply::Digests { compared });
+        story.heard().into_iter().find(|said| word(&said.body) == "pull")
+    })
+}
+
+const GENERATION: Generation = Generation { number: 5, complete: true };
+
+#[test]
+fn anti_entropy_under_full_memory_brings_deletes_at_once_and_values_later() {
+    let story = Story::at_home();
+    let old = foreign(9, 1, "old");
+    assert!(takes(&story, "deleted", &old, None));
+    let mut tombstone = foreign(9, 2, "").siblings()[0].clone();
+    (tombstone.checksum, tombstone.content) =
+        (gramme_core::record::checksum(&Content::Tombstone), Content::Tombstone);
+    let deleted = old.put(&Context::of(&old, None), tombstone);
+    let mut seen = Seen::new();
+    seen.set_row(Incarnation(9), SeenRow::from_runs([(0, 3)]));
+    let pulled = [("deleted", deleted), ("new", foreign(9, 3, "v"))];
+    let page = PeerReply::Pull(PullPage {
+        session: 4,
+        pulled: pulled
+            .iter()
+            .map(|(name, record)| Pulled { key: key(name), record: encode_record(record) })
+            .collect(),
+        next: None,
+        sigma: Some(Box::new(seen.clone())),
+        frontier: Frontier::none(),
+        generation: GENERATION,
+        unreadable: 0,
+    });
+
+    set_pressure(&story, Pressure::Critical);
+    story.answers(&pull_after_digests(&story, &seen).unwrap(), page.clone());
+    assert!(gramme_core::reclaim::is_dead(&story.shows("deleted").1, 0));
+    assert!(story.shows("new").1.is_empty() && story.seen().1 != seen);
+    assert!(pull_after_digests(&story, &seen).is_none(), "it would refuse the value again");
+
+    set_pressure(&story, Pressure::Normal);
+    story.answers(&pull_after_digests(&story, &seen).unwrap(), page);
+    assert_eq!(values_of(&story.shows("new").1), ["v"]);
+    assert_eq!(story.seen().1, seen);
+}

@@ -1,0 +1,155 @@
+//! Measures the memory of this process against its limit (`docs/storage.md#memory`).
+//!
+//! [`allowance`] finds out what the system allows, and [`budget`] divides it. What a node refuses at which level is decided in
+//! `gramme-node`.
+
+mod allowance;
+mod budget;
+
+pub(crate) use allowance::status_bytes;
+pub(crate) use budget::Budget;
+
+use crate::figures::bytes;
+use crate::settings::Settings;
+use gramme_node::{Memory, Pressure};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// The allocator of the program that runs the server.
+pub trait Heap: Send + Sync {
+    /// Returns the bytes that are in use. Every write calls this, so it must be cheap.
+    fn allocated_bytes(&self) -> u64;
+
+    /// Returns free pages to the operating system.
+    fn release_free_pages(&self);
+}
+
+/// The memory use of this process, shared by all its threads.
+pub(crate) struct MemoryGauge {
+    pub(crate) budget: Budget,
+    /// Without it, the resident memory counts as used.
+    heap: Option<Arc<dyn Heap>>,
+    /// By how much the resident memory exceeded the allocated bytes at the last sample.
+    overhead_bytes: AtomicU64,
+    peak_bytes: AtomicU64,
+    /// The last pressure, as its position in [`Pressure::ALL`].
+    pressure: AtomicU8,
+}
+
+impl MemoryGauge {
+    /// Asks the system what it allows, and logs the limit that follows from that and the settings.
+    pub(crate) fn new(settings: &Settings, heap: Option<Arc<dyn Heap>>) -> Arc<MemoryGauge> {
+        let budget = Budget::new(settings, &allowance::read());
+        budget.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        tracing::info!("the memory limit is {}, set by {}", bytes(budget.limits.limit_bytes), budget.source);
+        let gauge = MemoryGauge {
+            budget,
+            heap,
+            overhead_bytes: AtomicU64::new(0),
+            peak_bytes: AtomicU64::new(0),
+            pressure: AtomicU8::new(0),
+        };
+        gauge.sample();
+        Arc::new(gauge)
+    }
+
+    /// Returns the memory as it is now. Takes a few atomic loads and no system call.
+    pub(crate) fn read(&self) -> Memory {
+        let overhead = self.overhead_bytes.load(Relaxed);
+        let (used_bytes, resident_bytes) = match &self.heap {
+            Some(heap) => {
+                let allocated = heap.allocated_bytes();
+                (allocated, allocated + overhead)
+            }
+            None => (overhead, overhead),
+        };
+        let (limits, before) = (self.budget.limits, Pressure::ALL[usize::from(self.pressure.load(Relaxed))]);
+        let pressure = limits.pressure(used_bytes, resident_bytes, before);
+        if pressure != before {
+            self.pressure.store(pressure as u8, Relaxed);
+        }
+        Memory { pressure, used_bytes, limits }
+    }
+
+    /// Returns the highest use that a sample has found.
+    pub(crate) fn peak_bytes(&self) -> u64 {
+        self.peak_bytes.load(Relaxed).max(self.read().used_bytes)
+    }
+
+    /// Returns the `memory` part of the status.
+    pub(crate) fn json(&self) -> Value {
+        let memory = self.read();
+        json!({
+            "used_bytes": memory.used_bytes,
+            "resident_bytes": allowance::resident_bytes(),
+            "limit_bytes": memory.limits.limit_bytes,
+            "full_bytes": memory.limits.full_bytes(),
+            "limit_source": self.budget.source,
+            "pressure": memory.pressure.as_str(),
+        })
+    }
+
+    /// Samples the resident memory for ever, and logs changes of the pressure.
+    pub(crate) async fn monitor(&self) {
+        let (mut logged, mut logged_at) = (Pressure::Normal, None::<Instant>);
+        loop {
+            let resident_bytes = self.sample();
+            let memory = self.read();
+            let may_log = logged_at.is_none_or(|at| at.elapsed() >= LOG_PAUSE);
+            if memory.pressure > logged || (memory.pressure < logged && may_log) {
+                log_change(logged, &memory, resident_bytes);
+                (logged, logged_at) = (memory.pressure, Some(Instant::now()));
+            }
+            let is_far_below = resident_bytes < memory.limits.limit_bytes / 2;
+            tokio::time::sleep(if is_far_below { IDLE_SAMPLE_PERIOD } else { SAMPLE_PERIOD }).await;
+        }
+    }
+
+    /// Measures the resident memory and returns it.
+    fn sample(&self) -> u64 {
+        let mut resident = allowance::resident_bytes().unwrap_or(0);
+        if let Some(heap) = self.heap.as_ref().filter(|_| resident > self.budget.limits.limit_bytes) {
+            heap.release_free_pages();
+            resident = allowance::resident_bytes().unwrap_or(0);
+        }
+        let allocated = self.heap.as_ref().map_or(0, |heap| heap.allocated_bytes());
+        self.overhead_bytes.store(resident.saturating_sub(allocated), Relaxed);
+        self.peak_bytes.fetch_max(self.read().used_bytes, Relaxed);
+        resident
+    }
+}
+
+fn log_change(before: Pressure, memory: &Memory, resident_bytes: u64) {
+    let usage = format!(
+        "{} of {} in use, {} resident",
+        bytes(memory.used_bytes),
+        bytes(memory.limits.limit_bytes),
+        bytes(resident_bytes)
+    );
+    match memory.pressure {
+        Pressure::Normal | Pressure::High if before >= Pressure::Full => {
+            tracing::info!("memory is free again ({usage}): this node takes all writes");
+        }
+        Pressure::Normal => tracing::info!("memory is no longer low ({usage})"),
+        Pressure::High => tracing::warn!(
+            "memory is low ({usage}): from {} on this node refuses writes that need more; delete keys, raise storage.memory_mb or add nodes",
+            bytes(memory.limits.full_bytes())
+        ),
+        Pressure::Full => tracing::error!(
+            "memory is full ({usage}): this node refuses clients' writes that need more, and serves reads and deletes; delete keys, raise storage.memory_mb or add nodes"
+        ),
+        Pressure::Critical => tracing::error!(
+            "memory is full ({usage}): this node also refuses new data from other nodes, and catches up once memory is free"
+        ),
+        Pressure::Exhausted => tracing::error!(
+            "memory is exhausted ({usage}): this node refuses deletes too, until tombstones are removed; give it more memory if this lasts"
+        ),
+    }
+}
+
+const SAMPLE_PERIOD: Duration = Duration::from_millis(100);
+const IDLE_SAMPLE_PERIOD: Duration = Duration::from_secs(1);
+/// A lower pressure is logged at most this often, so that a node at its limit does not fill the log.
+const LOG_PAUSE: Duration = Duration::from_secs(5);
