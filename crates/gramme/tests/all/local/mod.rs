@@ -42,6 +42,19 @@ impl Local {
         Local { child, events, place, port }
     }
 
+    /// Starts a cluster each of whose processes may have so many MiB of data, as after `ulimit -d`.
+    pub(crate) fn start_under_ulimit(nodes: u16, engine: &str, mib: u32) -> Local {
+        let (place, port) = (tempfile::tempdir().unwrap(), free_ports(nodes));
+        let script = format!(
+            "ulimit -d {} && exec \"$0\" dev --json --dir \"$1\" --nodes {nodes} --port {port} --engine {engine}",
+            mib << 10
+        );
+        let mut command = Command::new("sh");
+        command.args(["-c", &script, env!("CARGO_BIN_EXE_gramme")]).arg(place.path().join("dev"));
+        let (child, events) = spawn_until_ready(command.env("GRAMME_SERVER__SHARDS", "1"));
+        Local { child, events, place, port }
+    }
+
     /// Starts a cluster whose directory `fill` puts at `dev` in the given place, with a first port that has room for
     /// as many nodes.
     pub(crate) fn start_on(nodes: u16, fill: impl FnOnce(&Path, u16)) -> Local {
@@ -187,25 +200,24 @@ pub(crate) fn told(output: &Output) -> String {
     format!("{}, {}", output.status, texts.join("\n"))
 }
 
-/// A shim of `faults`, compiled; `None`, and a word why, without a compiler.
-pub(crate) fn shim(place: &Path, name: &str) -> Option<PathBuf> {
+/// Compiles a shim of `faults`, and returns the path of the library.
+pub(crate) fn shim(place: &Path, name: &str) -> PathBuf {
     let library = place.join(format!("{name}.so"));
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/faults/{name}.c"));
     let mut compiler = Command::new("cc");
     compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).args(["-ldl", "-lpthread"]);
-    match compiler.output() {
-        Ok(output) if output.status.success() => Some(library),
-        other => {
-            println!("skipped: the shim cannot be compiled: {other:?}");
-            None
-        }
-    }
+    let output = compiler.output().expect("these tests need a C compiler, `cc`");
+    assert!(output.status.success(), "{name}.c does not compile: {}", told(&output));
+    library
 }
 
 fn spawn(dir: &Path, given: &[String], environment: &[(String, String)]) -> (Child, BufReader<ChildStdout>) {
     let mut command = gramme(&["dev", "--json", "--dir"]);
-    command.arg(dir).args(given).envs(environment.iter().cloned()).stdout(Stdio::piped());
-    let mut child = command.spawn().unwrap();
+    spawn_until_ready(command.arg(dir).args(given).envs(environment.iter().cloned()))
+}
+
+fn spawn_until_ready(command: &mut Command) -> (Child, BufReader<ChildStdout>) {
+    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut events = BufReader::new(child.stdout.take().unwrap());
     let ready = next_event(&mut events, &mut child);
     assert_eq!(ready["event"], "ready", "{ready}");
