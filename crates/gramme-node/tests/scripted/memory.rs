@@ -137,7 +137,9 @@ fn a_collection_grows_and_loads_only_while_it_fits_into_memory() {
     let read = || story.asks(Request::Get(Get { r: Some(Level::One), ..Get::new(hash()) }));
     let used_bytes = LIMITS.ceiling_bytes - 1000;
     story.world.memory.set(Memory { pressure: Pressure::Critical, used_bytes, limits: LIMITS });
-    assert_out_of_memory(read().failure(), Outcome::NotApplied);
+    let refused = read();
+    answer_all(&story, |_| holds(&Record::new()));
+    assert_out_of_memory(refused.failure(), Outcome::NotApplied);
     set_pressure(&story, Pressure::Critical);
     assert_eq!(read().got().record.large_collections().map(|elements| elements.len()).sum::<usize>(), 500);
 }
