@@ -97,6 +97,7 @@ impl Service {
         memory: Arc<MemoryGauge>,
     ) -> Arc<Service> {
         let load = Load::new(cluster.first.partitions(), shards.count());
+        cluster.channels.limit_memory(memory.budget.buffer_bytes(usize::MAX));
         Arc::new(Service {
             cluster,
             shards,
@@ -112,7 +113,7 @@ impl Service {
             started: Instant::now(),
             overview: http::Overview::default(),
             places: ConnectionLimit::new(files_max),
-            redis: resp::Shared::default(),
+            redis: resp::Shared::new(&memory.budget),
             openings: databases::Openings::default(),
             rooms: MemoryLimit::new(memory.budget.arriving_bytes(), memory.budget.turn_bytes()),
             memory,

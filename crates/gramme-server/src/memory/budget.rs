@@ -5,7 +5,7 @@ use crate::figures::bytes;
 use crate::settings::Settings;
 use gramme_core::limits::{
     ARRIVING_BYTES_MAX, PEER_QUEUE_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESTORE_BYTES_MAX, TURN_BYTES_MAX,
-    VALUE_BYTES_DEFAULT_MAX,
+    UNREAD_BYTES_MAX, UNREAD_PAUSE_BYTES, VALUE_BYTES_DEFAULT_MAX,
 };
 use gramme_node::MemoryLimits;
 
@@ -78,6 +78,11 @@ impl Budget {
     /// The bytes of one Redis command, transaction or reply.
     pub(crate) fn command_bytes(&self) -> usize {
         self.buffer_bytes(RESP_COMMAND_BYTES_MAX)
+    }
+
+    /// The bytes of replies that wait for all Redis clients together. Those that are being gathered count as the largest.
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.part(3, UNREAD_BYTES_MAX).max(4 * UNREAD_PAUSE_BYTES)
     }
 
     /// The bytes of the body of one HTTP request.
@@ -187,13 +192,18 @@ mod tests {
     #[test]
     fn caches_and_buffers_shrink_only_under_a_small_memory_limit() {
         let sizes = |budget: Budget| {
-            let buffers = [budget.arriving_bytes(), budget.command_bytes(), budget.peer_queue_bytes()];
+            let buffers = [
+                budget.arriving_bytes(),
+                budget.command_bytes(),
+                budget.peer_queue_bytes(),
+                budget.unread_bytes(),
+            ];
             (budget.cache_bytes >> 20, budget.turn_bytes() >> 20, buffers.map(|bytes| bytes >> 20))
         };
-        assert_eq!(sizes(Budget::new(&settings(&[]), &MACHINE)), (128, 32, [256, 64, 192]));
+        assert_eq!(sizes(Budget::new(&settings(&[]), &MACHINE)), (128, 32, [256, 64, 192, 256]));
         assert_eq!(
             sizes(Budget::new(&settings(&[("storage.memory_mb", "128")]), &MACHINE)),
-            (16, 4, [16, 16, 16])
+            (16, 4, [16, 16, 16, 42])
         );
     }
 }

@@ -14,7 +14,7 @@ use gramme_wire::outgoing::SHARED_BYTES_MIN;
 use gramme_wire::pubsub::Subject;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
 /// All subscriptions of this node's clients.
@@ -23,6 +23,8 @@ pub(crate) struct Channels {
     subscriptions: Mutex<Subscriptions>,
     /// How many bytes the messages take that wait for subscribers.
     held: Arc<AtomicUsize>,
+    /// The most bytes for subscriptions, and again for messages, that the node's memory limit allows.
+    affordable_bytes: OnceLock<usize>,
 }
 
 #[derive(Default)]
@@ -39,6 +41,15 @@ struct Subscribed {
 }
 
 impl Channels {
+    /// Lowers the limits of subscriptions and of waiting messages to `bytes` each. Only the first call counts.
+    pub(crate) fn limit_memory(&self, bytes: usize) {
+        self.affordable_bytes.get_or_init(|| bytes);
+    }
+
+    fn affordable(&self, bytes_max: usize) -> usize {
+        self.affordable_bytes.get().map_or(bytes_max, |&bytes| bytes.min(bytes_max))
+    }
+
     /// Adds a subscription. Returns the error for the client if there is no room for it.
     pub(super) fn subscribe(
         &self,
@@ -58,7 +69,7 @@ impl Channels {
         };
         let mut all = self.lock();
         let bytes = all.bytes + name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
-        if bytes > SUBSCRIPTIONS_BYTES_MAX {
+        if bytes > self.affordable(SUBSCRIPTIONS_BYTES_MAX) {
             return Err(Reply::err(
                 "this node has as many subscriptions as it can keep: use another node, or fewer channels",
             ));
@@ -124,7 +135,7 @@ impl Channels {
 
     /// Gives up the subscribers with the most messages while all messages together take too much memory.
     fn make_room(&self, all: &Subscriptions) {
-        while self.held.load(Relaxed) > SUBSCRIBERS_BYTES_MAX {
+        while self.held.load(Relaxed) > self.affordable(SUBSCRIBERS_BYTES_MAX) {
             let clients = all.names.iter().flat_map(BTreeMap::values).flat_map(|it| it.clients.values());
             let waiting = clients.map(|client| (client.waiting_bytes().unwrap_or(0), client));
             match waiting.max_by_key(|(bytes, _)| *bytes) {
@@ -330,6 +341,20 @@ mod tests {
         assert!(clients.iter().any(|client| client.waiting_bytes().is_some()), "and others stay");
         clients.iter().for_each(|client| while client.next().is_some() {});
         assert_eq!(channels.held.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn a_small_memory_limit_bounds_messages_and_subscriptions() {
+        let (channels, client) = (Channels::default(), Subscriber::new(1));
+        channels.limit_memory(1000);
+        let subscribed = ["a", "b", "c", "d"]
+            .map(|text| channels.subscribe(Subject::Channel, &name(text), &client).is_ok());
+        assert_eq!(subscribed, [true, true, true, false]);
+        let body = Bytes::from(vec![0; 500]);
+        channels.publish(Subject::Channel, &name("a"), &body);
+        assert!(client.waiting_bytes().is_some());
+        channels.publish(Subject::Channel, &name("a"), &body);
+        assert_eq!(client.waiting_bytes(), None);
     }
 
     #[test]

@@ -9,7 +9,6 @@ use super::session::wrong_number;
 use super::table::Entry;
 use crate::service::of_several;
 use bytes::Bytes;
-use gramme_core::limits::RESP_COMMAND_BYTES_MAX;
 
 /// Returns whether a command runs in parts. This is possible only if the command has the same result when it runs on
 /// some of its keys first and then on the others.
@@ -33,11 +32,12 @@ pub(super) async fn run(shard: &ShardHandle, scope: Scope, entry: &Entry, args: 
         tokio::task::yield_now().await;
     }
     let (mut whole, mut bytes) = (None, 0);
+    let bytes_max = shard.service.memory.budget.command_bytes();
     for command in commands {
         let answer = command.run(shard).await;
         bytes += bytes_of(&answer);
-        if bytes > RESP_COMMAND_BYTES_MAX {
-            return too_large();
+        if bytes > bytes_max {
+            return too_large(bytes_max);
         }
         whole = Some(match (whole, answer) {
             (before, Reply::Failed(failure)) => {
@@ -66,9 +66,9 @@ fn bytes_of(answer: &Reply) -> usize {
 }
 
 /// Returns the error for a command that asks for too many values.
-pub(super) fn too_large() -> Reply {
+fn too_large(bytes_max: usize) -> Reply {
     Reply::err(format_args!(
-        "the values have more than {RESP_COMMAND_BYTES_MAX} bytes together: ask for fewer keys at once"
+        "the values have more than {bytes_max} bytes together: ask for fewer keys at once"
     ))
 }
 

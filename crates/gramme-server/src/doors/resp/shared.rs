@@ -7,6 +7,7 @@ use super::session::sentinel::failover::Failover;
 use super::slow::SlowLog;
 use super::unread::Unread;
 use crate::keys::{Arrivals, BusyKeys};
+use crate::memory::Budget;
 use crate::readiness;
 use crate::service::Service;
 use crate::tally::RedisTally;
@@ -30,6 +31,10 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn new(budget: &Budget) -> Shared {
+        Shared { unread: Unread::within(budget), ..Shared::default() }
+    }
+
     /// Notes how many commands there were in the last second. Called once a second.
     pub(crate) fn sample(&self, service: &Service) {
         self.figures.sample(&RedisTally::of(&service.metrics.tallies()));

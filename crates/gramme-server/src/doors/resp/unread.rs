@@ -6,6 +6,7 @@ use super::ShardHandle;
 use super::clients::Client;
 use super::session::Session;
 use crate::keys::TOGETHER;
+use crate::memory::Budget;
 use crate::metrics::ShardMetrics;
 use gramme_core::limits::{
     ARRIVING_SMALL_BYTES, GATHERING_MAX, RESP_COMMAND_BYTES_MAX, SUBSCRIBER_BYTES_MAX, UNREAD_BYTES_MAX,
@@ -22,15 +23,34 @@ pub(crate) struct Unread {
     turns: Semaphore,
     /// How many bytes a value of the last command with many had on average.
     each: AtomicUsize,
+    /// The most bytes that may wait for all clients together.
+    bytes_max: usize,
+    /// The most bytes of one reply that is being gathered.
+    reply_bytes_max: usize,
 }
 
 impl Default for Unread {
     fn default() -> Unread {
-        Unread { waiting: Mutex::default(), turns: Semaphore::new(GATHERING_MAX), each: AtomicUsize::new(0) }
+        Unread {
+            waiting: Mutex::default(),
+            turns: Semaphore::new(GATHERING_MAX),
+            each: AtomicUsize::new(0),
+            bytes_max: UNREAD_BYTES_MAX,
+            reply_bytes_max: RESP_COMMAND_BYTES_MAX,
+        }
     }
 }
 
 impl Unread {
+    /// Lowers the limits to what a node's memory allows.
+    pub(super) fn within(budget: &Budget) -> Unread {
+        Unread {
+            bytes_max: budget.unread_bytes(),
+            reply_bytes_max: budget.command_bytes(),
+            ..Unread::default()
+        }
+    }
+
     /// Returns how many values a command should read at the same time, if it has read `count` of `bytes` bytes.
     pub(crate) fn together(&self, count: usize, bytes: usize) -> usize {
         if bytes > 0 && count > 0 {
@@ -45,14 +65,14 @@ impl Unread {
         let turn = self.turns.acquire().await.ok();
         let crowded = self.crowded(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
         if let Some((client, bytes)) = crowded {
-            send_away(metrics, &client, bytes);
+            send_away(metrics, &client, bytes, self.bytes_max);
         }
         turn
     }
 
     /// Returns how many bytes are kept free for answers that are being gathered.
     fn reserved(&self) -> usize {
-        (GATHERING_MAX - self.turns.available_permits()) * RESP_COMMAND_BYTES_MAX
+        (GATHERING_MAX - self.turns.available_permits()) * self.reply_bytes_max
     }
 
     /// Notes how many bytes of answers wait for a client. Returns the client that must go for it, with its bytes.
@@ -68,7 +88,7 @@ impl Unread {
 
     fn crowded(&self, waiting: &mut BTreeMap<i64, (Arc<Client>, usize)>) -> Option<(Arc<Client>, usize)> {
         let all = waiting.iter().map(|(id, (_, bytes))| (*id, *bytes));
-        let too_many = too_many(all, self.reserved())?;
+        let too_many = too_many(all, self.bytes_max.saturating_sub(self.reserved()))?;
         waiting.remove(&too_many)
     }
 
@@ -83,8 +103,9 @@ pub(super) fn note(shard: &ShardHandle, session: &mut Session, bytes: usize) {
         return;
     }
     session.has_unread = bytes > ARRIVING_SMALL_BYTES;
-    if let Some((client, bytes)) = shard.service.redis.unread.note(session.listed.client(), bytes) {
-        send_away(&shard.metrics, &client, bytes);
+    let unread = &shard.service.redis.unread;
+    if let Some((client, bytes)) = unread.note(session.listed.client(), bytes) {
+        send_away(&shard.metrics, &client, bytes, unread.bytes_max);
     }
 }
 
@@ -99,22 +120,22 @@ pub(super) fn is_behind(shard: &ShardHandle, session: &Session) {
     );
 }
 
-fn send_away(metrics: &ShardMetrics, client: &Client, bytes: usize) {
+fn send_away(metrics: &ShardMetrics, client: &Client, bytes: usize, all_max: usize) {
     client.send_away();
     metrics.event("answers_unread").inc();
     let state = client.state();
     tracing::warn!(
         client = %client.address, name = %String::from_utf8_lossy(&state.name), user = state.user, unread_bytes = bytes,
-        client_max = UNREAD_CLIENT_BYTES_MAX, all_max = UNREAD_BYTES_MAX,
+        client_max = UNREAD_CLIENT_BYTES_MAX, all_max,
         "a Redis client did not read its answers and was disconnected: they took more memory than a client, or all clients together, may have"
     );
 }
 
 /// Returns the client that must go, if there is one: the one with the most bytes.
-fn too_many(waiting: impl Iterator<Item = (i64, usize)> + Clone, reserved: usize) -> Option<i64> {
+fn too_many(waiting: impl Iterator<Item = (i64, usize)> + Clone, all_max: usize) -> Option<i64> {
     let all: usize = waiting.clone().map(|(_, bytes)| bytes).sum();
     let (id, most) = waiting.max_by_key(|(_, bytes)| *bytes)?;
-    (most > UNREAD_CLIENT_BYTES_MAX || all + reserved > UNREAD_BYTES_MAX).then_some(id)
+    (most > UNREAD_CLIENT_BYTES_MAX || all > all_max).then_some(id)
 }
 
 #[cfg(test)]
@@ -123,7 +144,7 @@ mod tests {
 
     #[test]
     fn the_client_with_the_most_unread_answers_goes_when_there_are_too_many() {
-        let goes = |waiting: &[(i64, usize)]| too_many(waiting.iter().copied(), 0);
+        let goes = |waiting: &[(i64, usize)]| too_many(waiting.iter().copied(), UNREAD_BYTES_MAX);
         assert_eq!(goes(&[]), None);
         assert_eq!(goes(&[(1, UNREAD_CLIENT_BYTES_MAX), (2, 1)]), None);
         assert_eq!(
@@ -134,7 +155,8 @@ mod tests {
         let third = UNREAD_BYTES_MAX / 3;
         assert_eq!(goes(&[(1, third), (2, third), (3, third)]), None);
         assert_eq!(goes(&[(1, third), (2, third + 2), (3, third)]), Some(2), "more than all may have");
-        let beside = |reserved| too_many([(1, third), (2, third + 2)].into_iter(), reserved);
+        let beside =
+            |reserved| too_many([(1, third), (2, third + 2)].into_iter(), UNREAD_BYTES_MAX - reserved);
         assert_eq!((beside(0), beside(third)), (None, Some(2)), "another answer is being gathered");
     }
 

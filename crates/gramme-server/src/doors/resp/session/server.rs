@@ -18,7 +18,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 /// `CONFIG GET pattern...`.
-pub(in crate::doors::resp) fn config(args: &[Bytes]) -> Reply {
+pub(in crate::doors::resp) fn config(service: &Service, args: &[Bytes]) -> Reply {
     match (&*word(&args[1]), &args[2..]) {
         ("get", []) => wrong_number("config|get"),
         ("get", patterns) => {
@@ -29,7 +29,7 @@ pub(in crate::doors::resp) fn config(args: &[Bytes]) -> Reply {
             };
             let limits = [
                 ("databases", DATABASES as u64),
-                ("maxmemory", 0),
+                ("maxmemory", service.memory.budget.limits.limit_bytes),
                 ("proto-max-bulk-len", VALUE_BYTES_MAX as u64),
                 ("slowlog-log-slower-than", 1000 * SLOW_COMMAND_MS),
                 ("slowlog-max-len", SLOW_COMMANDS_MAX as u64),

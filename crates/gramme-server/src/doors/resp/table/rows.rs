@@ -267,7 +267,7 @@ pub(super) const ROWS: &[Entry] = &[
         (ThisNode, "COUNT, LIST, INFO, DOCS and GETKEYS, of the commands in this table."), Session(|_, _, args| session::command::command(args))),
     row("config", -2, &[], (NONE, Needs::All(Metrics)), ("server", "2.0.0", "A container for server configuration commands."),
         (ThisNode, "GET, of save, appendonly, databases, maxmemory, maxmemory-policy, timeout, replica-read-only, slowlog-log-slower-than, slowlog-max-len and proto-max-bulk-len."),
-        Session(|_, _, args| server::config(args))),
+        Session(|_, shard, args| server::config(&shard.service, args))),
     row("info", -1, ALWAYS, (NONE, FREE), ("server", "1.0.0", "Returns information and statistics about the server."),
         (ThisNode, "`redis_version:7.2.5`, `server_name:gramme`, and a section Gramme. Its Keyspace has the keys as DBSIZE counts them, up to some seconds ago. After a start it is empty until the node has counted them once."),
         Server(|shard, _, args| Box::pin(server::info(&shard.service, args)))),
