@@ -109,11 +109,7 @@ impl DatabaseSync<'_, '_> {
                 if may_delete {
                     self.run.delete(name).await?;
                 } else {
-                    self.run.report.differs(Difference::Extra, &name);
-                    self.run.report.remark(format!(
-                        "database {} is empty at the source, so nothing was deleted from it here: if it was emptied on purpose, add --allow-empty",
-                        self.number
-                    ));
+                    self.run.report.differs(Difference::Emptied, &name);
                 }
             }
         }

@@ -47,6 +47,8 @@ pub(super) enum Difference {
     Kept,
     /// Keys that exist only here
     Extra,
+    /// Keys here in a database that is empty at the source
+    Emptied,
     /// Hashes whose fields expire at the source, and do not here
     FieldTtls,
     /// Streams that came without their consumer groups
@@ -59,6 +61,7 @@ impl Difference {
         match self {
             Difference::Kept => ["kept", "kept", "kept_keys"],
             Difference::Extra => ["extra", "extra", "extra_keys"],
+            Difference::Emptied => ["emptied", "emptied", "emptied_keys"],
             Difference::FieldTtls => ["field-ttls", "field_ttls", "field_ttls_keys"],
             Difference::Groups => ["groups", "groups", "groups_keys"],
         }
@@ -68,6 +71,9 @@ impl Difference {
         let (one, many, rest) = match self {
             Difference::Kept => ("key differs and was", "keys differ and were", "not overwritten"),
             Difference::Extra => ("key exists", "keys exist", "only here"),
+            Difference::Emptied => {
+                ("key stays", "keys stay", "here in a database that is empty at the source")
+            }
             Difference::FieldTtls => {
                 ("hash has", "hashes have", "fields that expire at the source and never here")
             }
@@ -82,6 +88,7 @@ impl Difference {
                 "if they were written here, delete them here and import again; if they came from another address, name it with --from"
             }
             Difference::Extra => "delete them here; if they came from another address, name it with --from",
+            Difference::Emptied => "if it was emptied on purpose, add --allow-empty to delete them",
             Difference::FieldTtls => "Gramme expires only whole keys: give such fields keys of their own",
             Difference::Groups => "Gramme has no consumer groups: use XREAD, or a list with BLMOVE",
         }
@@ -126,7 +133,7 @@ pub(super) struct Report {
     /// Why keys, databases or masters were left out.
     failures: Sample<String>,
     /// The keys of each `Difference`.
-    differences: [Sample<KeyName>; 4],
+    differences: [Sample<KeyName>; 5],
     /// Remarks by their topic.
     remarks: IndexMap<String, String>,
 }
@@ -179,7 +186,7 @@ impl Report {
         }
         let flag = match &words[..] {
             [] => String::new(),
-            words => format!("; if that is intended, add --accept {}", words.join(",")),
+            words => format!("; to leave it so, add --accept {}", words.join(",")),
         };
         Err(Failure::failed(format!("the two sides are not equal: {}{flag}", problems.join(", "))))
     }
@@ -191,7 +198,7 @@ impl Report {
             "{keys} {place}: {brought} brought, {same} the same as before, {deleted} deleted here, in {seconds:.1} s"
         ))?;
         if self.failures.count > 0 {
-            remark("left out:");
+            remark("left out (remove the cause, or delete such keys at the source, and import again):");
             self.failures.print();
         }
         for (kind, keys) in self.by_difference().filter(|(_, keys)| keys.count > 0) {

@@ -22,11 +22,11 @@ fn keys_follow_their_slots_through_resharding_and_failover() {
         node.wait_for("CLUSTER INFO", "cluster_state:ok");
         node.client.run(&format!("ACL SETUSER import on >pw {}", documented_permissions()));
     }
-    let url = |node: &Redis| node.url().replace("//", "//import:pw@");
+    let url = |node: &Redis| node.url().replace("//", "//import:pw@") + "/0";
     let values = || connect(&gramme, 0).ask("MGET {a}changed {a}deleted b");
     one.client.run("MSET {a}changed old {a}deleted old");
     two.client.run("SET b old");
-    assert_eq!(import(&gramme, &[&url(&one)], 0)["brought"], 3, "one address brings all masters");
+    assert_eq!(import(&gramme, &[&one.url()], 0)["brought"], 3, "one address brings all masters");
 
     two.client.run(&format!("CLUSTER SETSLOT 15495 IMPORTING {one_id}"));
     one.client.run(&format!("CLUSTER SETSLOT 15495 MIGRATING {two_id}"));

@@ -41,7 +41,7 @@ fn documented_permissions() -> &'static str {
 #[test]
 fn a_refused_command_is_either_not_needed_or_reported_in_the_words_of_the_server() {
     let (gramme, mut redis) = (Local::start(1), Redis::start(&[]));
-    redis.client.run("SET text 1; HSET hash f v; SELECT 9; XADD stream 1-1 f v");
+    redis.client.run("SELECT 9; SET text 1; HSET hash f v; XADD stream 1-1 f v");
     let url = redis.url().replace("//", "//import:pw@");
     let mut allow = |rules: &str| {
         redis.client.run(&format!("ACL SETUSER import reset on >pw {} {rules}", documented_permissions()));
@@ -50,17 +50,18 @@ fn a_refused_command_is_either_not_needed_or_reported_in_the_words_of_the_server
     let report = import(&gramme, &[&url], 0);
     assert_eq!((&report["brought"], &report["equal"]), (&json!(3), &json!(true)), "{report:#}");
     assert!(report["remarks"][0].as_str().unwrap().contains("refuses MEMORY USAGE (NOPERM"), "{report:#}");
+    let url = format!("{url}/9");
     for (rules, expected) in [
         ("-ping", "NOPERM"),
         ("-select", "refuses SELECT 9 (NOPERM"),
-        ("-info -select", "refuses SELECT 1 (NOPERM"),
+        ("-info -select", "refuses SELECT 9 (NOPERM"),
         ("-scan", "refuses SCAN (NOPERM"),
-        ("-type", "text: the server refuses TYPE (NOPERM"),
-        ("resetkeys ~h*", "text: the server refuses TYPE (NOPERM"),
+        ("-type", "text (database 9): the server refuses TYPE (NOPERM"),
+        ("resetkeys ~h*", "text (database 9): the server refuses TYPE (NOPERM"),
         ("-multi", documented_permissions()),
         ("-exec", "refuses EXEC (EXECABORT"),
-        ("-pttl", "hash: the server refuses PTTL (NOPERM"),
-        ("-hgetall", "hash: the server refuses HGETALL (NOPERM"),
+        ("-pttl", "hash (database 9): the server refuses PTTL (NOPERM"),
+        ("-hgetall", "hash (database 9): the server refuses HGETALL (NOPERM"),
         ("-xinfo", "stream (database 9): the server refuses XINFO (NOPERM"),
     ] {
         allow(rules);
@@ -127,11 +128,11 @@ fn streams_keep_their_last_id_from_a_server_and_from_its_dump() {
     let mut redis = Redis::start(&[]);
     redis.client.run("XADD cut 5-0 f 1; XADD cut 9-0 f 2; XDEL cut 9-0; XADD empty MAXLEN 0 9-0 f 1");
     redis.client.run("XGROUP CREATE new workers $ MKSTREAM; SAVE");
-    let dump = redis.dir.path().join("dump.rdb");
-    for source in [&*redis.url(), dump.to_str().unwrap()] {
+    let (url, dump) = (format!("{}/0", redis.url()), redis.dir.path().join("dump.rdb"));
+    for source in [&*url, dump.to_str().unwrap()] {
         let gramme = Local::start(1);
         assert_eq!(keys(&import(&gramme, &[source], 1)["groups_keys"]), ["new"]);
-        assert_eq!(import(&gramme, &[&redis.url(), "--accept", "groups"], 0)["same"], 3);
+        assert_eq!(import(&gramme, &[&url, "--accept", "groups"], 0)["same"], 3);
         let mut here = connect(&gramme, 0);
         for (stream, length) in [("cut", 1), ("empty", 0)] {
             assert_eq!(here.ask(&format!("XLEN {stream}")), length);
@@ -151,9 +152,12 @@ fn a_drained_database_and_keys_written_here_fail_the_import_until_the_user_decid
     redis.client.run("LPOP jobs");
     let drained = complaints(&gramme, &[&url]);
     assert!(drained.contains("  jobs (database 1)\n") && drained.contains("add --allow-empty"), "{drained}");
+    let report = import(&gramme, &[&format!("{url}/1"), "--accept", "extra"], 1);
+    assert_eq!(keys(&report["emptied_keys"]), ["jobs"], "accepting keys written here does not hide them");
     let gramme = gramme.restart();
-    assert_eq!(import(&gramme, &[&url, "--allow-empty"], 0)["deleted"], 1);
+    assert_eq!(import(&gramme, &[&format!("{url}/1"), "--allow-empty"], 0)["deleted"], 1);
 
+    let url = format!("{url}/0");
     // More keys than one reply of a node names.
     let many: String = (0..150).map(|number| format!(" own-{number} 1")).collect();
     connect(&gramme, 1).run(&format!("MSET shared here{many}"));
@@ -169,9 +173,10 @@ fn after_a_failover_the_earlier_address_hands_its_keys_on() {
     let (gramme, mut old, mut new) = (Local::start(1), Redis::start(&[]), Redis::start(&[]));
     old.client.run("MSET changed old deleted old");
     new.client.run("SET changed new");
-    import(&gramme, &[&old.url()], 0);
-    let report = import(&gramme, &[&new.url()], 1);
+    let [old_url, new_url] = [&old, &new].map(|redis| format!("{}/0", redis.url()));
+    import(&gramme, &[&old_url], 0);
+    let report = import(&gramme, &[&new_url], 1);
     assert_eq!((keys(&report["kept_keys"]), keys(&report["extra_keys"])), (vec!["changed"], vec!["deleted"]));
-    import(&gramme, &[&new.url(), "--from", &old.url()], 0);
+    import(&gramme, &[&new_url, "--from", &old.url()], 0);
     assert_eq!(connect(&gramme, 0).ask("MGET changed deleted"), json!(["new", null]));
 }

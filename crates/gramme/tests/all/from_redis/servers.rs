@@ -127,7 +127,7 @@ impl Scripted {
         Scripted(TcpListener::bind("127.0.0.1:0").unwrap())
     }
 
-    /// Serves one connection in the background, and returns the address. Each pair is the beginning of a command and its reply in
+    /// Serves one connection in the background, and returns the address of database 0. Each pair is the beginning of a command and its reply in
     /// RESP, with `|` for line ends.
     pub(super) fn serve(&self, script: &[(&'static str, &'static str)]) -> String {
         let (listener, script) = (self.0.try_clone().unwrap(), script.to_vec());
@@ -156,6 +156,6 @@ impl Scripted {
                 stream.get_mut().write_all(format!("{reply}|").replace('|', "\r\n").as_bytes()).unwrap();
             }
         });
-        format!("redis://{}", self.0.local_addr().unwrap())
+        format!("redis://{}/0", self.0.local_addr().unwrap())
     }
 }
