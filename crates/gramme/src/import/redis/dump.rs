@@ -115,7 +115,7 @@ async fn look_through(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Fai
 
 /// A dump that another process parses: see [`super::parser`].
 struct Dump {
-    told: Source,
+    messages: Source,
     remarks: BTreeSet<String>,
     _parser: Child,
 }
@@ -138,9 +138,9 @@ impl Dump {
             let mut parser = Command::new(std::env::current_exe()?);
             parser.args(["import", "--parse-dump", "--"]).arg(file).kill_on_drop(true);
             parser.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
-            let told =
+            let messages =
                 Source::over(Box::new(tokio::net::UnixStream::from_std(ours)?), file.display().to_string());
-            Ok(Dump { told, remarks: BTreeSet::new(), _parser: parser.spawn()? })
+            Ok(Dump { messages, remarks: BTreeSet::new(), _parser: parser.spawn()? })
         };
         open().map_err(|e| Failure::io("cannot start the parser for", file, &e))
     }
@@ -148,7 +148,7 @@ impl Dump {
     /// Returns the next key, or `None` at the end of a whole dump.
     async fn next(&mut self) -> Result<Option<Dumped>, String> {
         loop {
-            match self.told.read_reply().await {
+            match self.messages.read_reply().await {
                 Ok(Answer::Nothing) => return Ok(None),
                 Ok(Answer::Text(remark)) => {
                     self.remarks.insert(String::from_utf8_lossy(&remark).into_owned())

@@ -23,7 +23,7 @@ use std::path::Path;
 
 pub(crate) fn parse(dump: &Path) -> std::result::Result<(), Failure> {
     let parent = BufWriter::new(File::from(io::stdin().as_fd().try_clone_to_owned()?));
-    let keys = Keys { parent, database: 0, key: Held::default() };
+    let keys = Keys { parent, database: 0, key: ParsedKey::default() };
     let mut parser = Parser::new(keys).map_err(|e| Failure::failed(e.to_string()))?;
     let parsed = parser.parse_file(dump);
     let mut parent = parser.into_handler().parent;
@@ -44,12 +44,12 @@ fn cause(error: &str) -> &str {
 struct Keys {
     parent: BufWriter<File>,
     database: i32,
-    key: Held,
+    key: ParsedKey,
 }
 
 /// The key that is being parsed.
 #[derive(Default)]
-struct Held {
+struct ParsedKey {
     name: Vec<u8>,
     kind: Vec<u8>,
     expires_ms: Option<i64>,
@@ -101,8 +101,8 @@ impl Keys {
         write!(self.parent, "+{text}\r\n")
     }
 
-    fn tell_key(&mut self) -> io::Result<()> {
-        let Held { name, kind, expires_ms, parts, has_expiring_fields, last_id, groups, .. } =
+    fn send_key(&mut self) -> io::Result<()> {
+        let ParsedKey { name, kind, expires_ms, parts, has_expiring_fields, last_id, groups, .. } =
             std::mem::take(&mut self.key);
         let (parent, mut names) = (&mut self.parent, Parts::default());
         names.text(&name);
@@ -143,17 +143,17 @@ impl RdbHandlers for Keys {
             DataType::Array => "array",
             _ => "like this one",
         };
-        self.key = Held {
+        self.key = ParsedKey {
             name: name.to_vec(),
             kind: kind.into(),
             expires_ms: info.expire_time_ms,
-            ..Held::default()
+            ..ParsedKey::default()
         };
         Ok(())
     }
 
     fn handle_end_key(&mut self) -> Result<()> {
-        self.tell_key().map_err(RdbError::handler)
+        self.send_key().map_err(RdbError::handler)
     }
 
     fn handle_string_value(&mut self, value: &[u8]) -> Result<()> {
