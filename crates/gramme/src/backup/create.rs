@@ -1,7 +1,7 @@
 //! `gramme backup create`: copies every partition from a quorum of its homes, while they serve requests.
 
 use super::manifest::{FORMAT, Manifest, Part, Shelf, UsersFile, write_durably};
-use super::users;
+use super::{users, verify};
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::output::{counted, grouped, print_json, print_line};
@@ -12,7 +12,8 @@ use gramme_core::backup::{Head, Rows, encode_head, file_checksum};
 use gramme_core::{ClusterId, PartitionId};
 use serde_json::json;
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 #[derive(Args)]
@@ -37,7 +38,9 @@ struct Source {
     partitions: u16,
     name: String,
     partial: PathBuf,
-    before: Option<Manifest>,
+    shelf: Shelf,
+    /// The newest backup of this cluster, if its manifest can be read.
+    before: Option<Arc<Manifest>>,
 }
 
 impl Create {
@@ -53,30 +56,30 @@ impl Create {
         let (Ok(id), Some(partitions)) = (cluster.parse::<ClusterId>(), partitions) else {
             return Err(Failure::failed("the node does not say which cluster it is of"));
         };
-        let before = if self.full { None } else { shelf.newest()? };
+        let before = if self.full { None } else { shelf.newest().ok().flatten().map(Arc::new) };
         let before = before.filter(|before| before.cluster == cluster && before.partitions == partitions);
         let (name, partial) = shelf.begin(&name_of(SystemTime::now()))?;
-        let source =
-            Source { client: client.clone(), cluster: id, partitions, name: name.clone(), partial, before };
+        let source = Source {
+            client: client.clone(),
+            cluster: id,
+            partitions,
+            name: name.clone(),
+            partial,
+            shelf,
+            before,
+        };
         let mut progress = Progress::begin(Some(u64::from(partitions)), self.json);
         let copied = copy_all(&source, &mut progress).await;
         let time = progress.end();
-        let copied = match copied {
-            Ok(parts) => users::save(&client, &source.partial, &name).await.map(|users| (parts, users)),
-            Err(failure) => Err(failure),
+        let completed = async {
+            let parts = copied?;
+            let users = users::save(&client, &source.partial, &name).await?;
+            let buckets = client.buckets().await?["buckets"].as_array().cloned().unwrap_or_default();
+            let manifest = Manifest { format: FORMAT, name, cluster, partitions, buckets, users, parts };
+            source.shelf.complete(&source.partial, &manifest).map(|()| manifest)
         };
-        let (parts, users) = match copied {
-            Ok(copied) => copied,
-            Err(failure) => {
-                // A partial copy must not look like a backup. The caller gets the error of the copy, not one of this
-                // removal.
-                drop(std::fs::remove_dir_all(&source.partial));
-                return Err(failure);
-            }
-        };
-        let buckets = client.buckets().await?["buckets"].as_array().cloned().unwrap_or_default();
-        let manifest = Manifest { format: FORMAT, name, cluster, partitions, buckets, users, parts };
-        shelf.complete(&source.partial, &manifest)?;
+        // A partial copy must not look like a backup. The caller gets the error of the copy, not one of the removal.
+        let manifest = completed.await.inspect_err(|_| drop(std::fs::remove_dir_all(&source.partial)))?;
         self.tell(&manifest, time.as_secs_f64())
     }
 
@@ -100,7 +103,10 @@ impl Create {
         };
         let reused = match manifest.reused() as u64 {
             0 => String::new(),
-            some => format!("; it needs {} of earlier backups", counted(some, "file", "files")),
+            some => format!(
+                "; {} unchanged since the last backup",
+                counted(some, "partition is", "partitions are")
+            ),
         };
         print_line(&format!(
             "backup {}: {}{users} in {} bytes, in {seconds:.1} s{reused}",
@@ -135,9 +141,8 @@ async fn copy_all(source: &Source, progress: &mut Progress) -> Result<Vec<Part>,
 
 async fn copy(source: &Source, partition: u16) -> Result<Part, Failure> {
     let first = read(source, partition, None).await?;
-    let before = source.before.as_ref().and_then(|before| before.part(partition));
-    if let Some(before) = before.filter(|before| before.seen.is_some() && before.seen == first.seen) {
-        return Ok(before.clone());
+    if let Some(part) = reuse(source, partition, &first) {
+        return Ok(part);
     }
     let head = Head {
         cluster: source.cluster,
@@ -157,10 +162,18 @@ async fn copy(source: &Source, partition: u16) -> Result<Part, Failure> {
         }
     }
     if records == 0 {
-        return Ok(Part { partition, file: None, records, bytes: 0, checksum: String::new(), seen });
+        return Ok(Part {
+            partition,
+            file: None,
+            records,
+            bytes: 0,
+            checksum: String::new(),
+            seen,
+            reused: false,
+        });
     }
-    let name = format!("p{partition:04}.rows");
-    write_durably(&Path::new(&source.partial).join(&name), &bytes)?;
+    let name = file_name(partition);
+    write_durably(&source.partial.join(&name), &bytes)?;
     Ok(Part {
         partition,
         file: Some(format!("{}/{name}", source.name)),
@@ -168,7 +181,28 @@ async fn copy(source: &Source, partition: u16) -> Result<Part, Failure> {
         bytes: bytes.len() as u64,
         checksum: format!("{:016x}", file_checksum(&bytes)),
         seen,
+        reused: false,
     })
+}
+
+/// Links the file of an unchanged partition into the new backup, or copies it where the file system has no hard links.
+/// Returns `None` if the partition must be read: it has changed, or the earlier file is missing or damaged.
+fn reuse(source: &Source, partition: u16, first: &Records) -> Option<Part> {
+    let before = source.before.as_ref()?;
+    let part = before.part(partition).filter(|part| part.seen.is_some() && part.seen == first.seen)?;
+    let earlier = source.shelf.path(part.file.as_ref()?);
+    verify::rows_of(&source.shelf, before, part).ok()?;
+    let name = file_name(partition);
+    let own = source.partial.join(&name);
+    // A link to a symbolic link would still depend on its target.
+    if earlier.is_symlink() || std::fs::hard_link(&earlier, &own).is_err() {
+        write_durably(&own, &std::fs::read(&earlier).ok()?).ok()?;
+    }
+    Some(Part { file: Some(format!("{}/{name}", source.name)), reused: true, ..part.clone() })
+}
+
+fn file_name(partition: u16) -> String {
+    format!("p{partition:04}.rows")
 }
 
 /// Reads a page of a partition. If the homes cannot answer for the moment, it tries again.

@@ -1,9 +1,10 @@
-//! `gramme backup list`: shows the backups in a directory.
+//! `gramme backup list`: shows the backups in a directory, and which of them lack files. It looks only at the sizes of
+//! files; `gramme backup verify` reads them.
 
-use super::manifest::Shelf;
+use super::manifest::{Manifest, Shelf};
 use super::nothing_in;
 use crate::failure::Failure;
-use crate::output::{grouped, lines, print_json, print_line, table};
+use crate::output::{counted, grouped, lines, print_json, print_line, remark, table};
 use clap::Args;
 use serde_json::json;
 use std::path::PathBuf;
@@ -24,27 +25,55 @@ impl List {
         if names.is_empty() && !self.json {
             return Err(nothing_in(&self.dir));
         }
-        let mut rows = table(["NAME", "RECORDS", "BYTES", "PARTITIONS", "REUSED", "CLUSTER"]);
-        let mut all = Vec::new();
+        let mut rows = table(["NAME", "RECORDS", "BYTES", "PARTITIONS", "REUSED", "CLUSTER", "STATE"]);
+        let (mut all, mut problems) = (Vec::new(), Vec::new());
         for name in names {
-            let manifest = shelf.manifest(&name)?;
+            let manifest = shelf.manifest(&name);
+            let problem = match &manifest {
+                Ok(manifest) => missing_files(&shelf, manifest),
+                Err(failure) => Some(failure.sentence().to_string()),
+            };
+            let manifest = manifest.as_ref().ok();
+            let state = if problem.is_some() { "broken" } else { "complete" };
+            let column = |text: fn(&Manifest) -> String| manifest.map_or("-".to_string(), text);
             rows.add_row([
                 name.clone(),
-                grouped(manifest.records()),
-                grouped(manifest.bytes()),
-                manifest.partitions.to_string(),
-                manifest.reused().to_string(),
-                manifest.cluster.clone(),
+                column(|manifest| grouped(manifest.records())),
+                column(|manifest| grouped(manifest.bytes())),
+                column(|manifest| manifest.partitions.to_string()),
+                column(|manifest| manifest.reused().to_string()),
+                column(|manifest| manifest.cluster.clone()),
+                state.to_string(),
             ]);
             all.push(json!({
                 "backup": name,
-                "records": manifest.records(),
-                "bytes": manifest.bytes(),
-                "partitions": manifest.partitions,
-                "reused": manifest.reused(),
-                "cluster": manifest.cluster,
+                "records": manifest.map(Manifest::records),
+                "bytes": manifest.map(Manifest::bytes),
+                "partitions": manifest.map(|manifest| manifest.partitions),
+                "reused": manifest.map(Manifest::reused),
+                "cluster": manifest.map(|manifest| &manifest.cluster),
+                "state": state,
+                "problem": problem,
             }));
+            problems.extend(problem.map(|problem| format!("backup {name} cannot be restored: {problem}")));
         }
-        if self.json { print_json(&all.into()) } else { print_line(&lines(&rows)) }
+        if self.json {
+            return print_json(&all.into());
+        }
+        print_line(&lines(&rows))?;
+        problems.iter().for_each(|problem| remark(problem));
+        Ok(())
     }
+}
+
+/// Says how many files of a backup are missing or have the wrong size, if any.
+fn missing_files(shelf: &Shelf, manifest: &Manifest) -> Option<String> {
+    let parts = manifest.parts.iter().filter_map(|part| Some((part.file.as_ref()?, Some(part.bytes))));
+    let files = parts.chain(manifest.users.iter().map(|users| (&users.file, None)));
+    let mut missing = files.map(|(file, bytes)| (shelf.path(file), bytes)).filter(|(path, bytes)| {
+        !std::fs::metadata(path).is_ok_and(|found| bytes.is_none_or(|bytes| found.len() == bytes))
+    });
+    let (first, _) = missing.next()?;
+    let count = counted(1 + missing.count() as u64, "file is", "files are");
+    Some(format!("{count} missing or of the wrong size, such as {}", first.display()))
 }

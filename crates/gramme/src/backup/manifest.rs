@@ -47,6 +47,9 @@ pub(super) struct Part {
     pub(super) checksum: String,
     /// A hash of what the homes had seen before the first page was read; none if they did not agree.
     pub(super) seen: Option<String>,
+    /// Whether the file is a link to that of an earlier backup, or a copy of it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) reused: bool,
 }
 
 impl Manifest {
@@ -84,12 +87,12 @@ impl Manifest {
         self.parts.iter().fold(0, |all, part| all.saturating_add(part.bytes))
     }
 
-    /// Returns how many parts use the file of an earlier backup.
+    /// Returns how many parts have the file of an earlier backup. Earlier releases named that file in place of a link.
     pub(super) fn reused(&self) -> usize {
         let own = format!("{}/", self.name);
         self.parts
             .iter()
-            .filter(|part| part.file.as_ref().is_some_and(|file| !file.starts_with(&own)))
+            .filter(|part| part.reused || part.file.as_ref().is_some_and(|file| !file.starts_with(&own)))
             .count()
     }
 
@@ -164,10 +167,15 @@ impl Shelf {
     /// Begins a backup at this time. Returns its name, and the directory to write it to until it is complete. If two
     /// backups begin in one second, the second gets a number.
     pub(super) fn begin(&self, time: &str) -> Result<(String, PathBuf), Failure> {
+        let names = self.names()?;
         for number in 1.. {
             let name = if number == 1 { time.to_string() } else { format!("{time}-{number}") };
             let partial = self.dir.join(format!("{name}{PARTIAL}"));
-            if self.dir.join(&name).exists() {
+            // If an earlier backup of this second was deleted, its name would sort before a later one.
+            let has_later = names
+                .iter()
+                .any(|other| other.starts_with(time) && (other.len(), other) > (name.len(), &name));
+            if has_later || self.dir.join(&name).exists() {
                 continue;
             }
             match std::fs::create_dir(&partial) {
@@ -185,6 +193,7 @@ impl Shelf {
         let path = partial.join(MANIFEST);
         let text = serde_json::to_vec_pretty(manifest).map_err(std::io::Error::from)?;
         write_durably(&path, &text)?;
+        sync_dir(partial)?;
         let whole = self.dir.join(&manifest.name);
         std::fs::rename(partial, &whole).map_err(|e| Failure::io("cannot name", &whole, &e))?;
         sync_dir(&self.dir)
@@ -221,6 +230,7 @@ mod tests {
             bytes: 0,
             checksum: "00".to_string(),
             seen: None,
+            reused: false,
             file,
         };
         let parts = vec![

@@ -1,11 +1,11 @@
 //! `gramme backup`: copies the records of a running cluster to a directory. `gramme restore` gives them back.
 //!
 //! Each backup is a directory with a manifest, and one file for each partition that has records. If nothing was written
-//! in a partition since the last backup, the command does not read the partition again, and the manifest names the
-//! earlier file. Records are complete, with siblings, clocks and tombstones. So a restore merges them, and never
+//! in a partition since the last backup, the command does not read the partition again: it checks the earlier file, and
+//! makes a hard link to it. Records are complete, with siblings, clocks and tombstones. So a restore merges them, and never
 //! replaces newer data. A backup also has the settings of buckets, and the users with the hashes of their tokens.
 //!
-//! Invariant: a backup without the suffix `.partial` is complete.
+//! Invariant: a backup without the suffix `.partial` is complete, and needs no file of another backup.
 
 mod create;
 mod list;
@@ -36,10 +36,10 @@ pub(crate) struct Backup {
 enum Action {
     /// Copy the cluster's records into a directory while it serves
     #[command(
-        after_help = "Example:\n  gramme backup create /backups/shop\n\nThe second backup into a directory reads only partitions in which something was written."
+        after_help = "Example:\n  gramme backup create /backups/shop\n\nThe second backup into a directory reads only partitions in which something was written, or\nwhose earlier file is missing or damaged. It shares the other files by hard links, so you can\ndelete any backup without harming the others. The directory must be local or mounted."
     )]
     Create(create::Create),
-    /// Show the backups in a directory
+    /// Show the backups in a directory, and which of them lack files
     #[command(after_help = "Example:\n  gramme backup list /backups/shop")]
     List(list::List),
     /// Read a backup to its end, and name damaged parts
