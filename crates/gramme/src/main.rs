@@ -43,13 +43,15 @@ mod verbs;
 mod version;
 
 use arguments::Arguments;
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use gramme_alloc as _; // sets the allocator
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let words = verbs::in_order(&Arguments::command(), std::env::args_os().collect());
-    match Arguments::parse_from(words).run() {
+    let command = paths::check_all(Arguments::command());
+    let words = verbs::in_order(&command, std::env::args_os().collect());
+    let arguments = Arguments::from_arg_matches(&command.get_matches_from(words));
+    match arguments.unwrap_or_else(|error| error.exit()).run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
