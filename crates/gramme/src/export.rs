@@ -2,8 +2,10 @@
 //! fails.
 //!
 //! A key with several siblings does not fit into one row. The command counts such keys, names them and leaves them out,
-//! and its exit code shows that. `--format entries` leaves nothing out: it writes each key with its context and all its
-//! siblings, whatever their bytes, and when they expire. `import` stores such entries again.
+//! and its exit code shows that. `--format entries` leaves nothing out: it writes each key with all its siblings, their
+//! types, bytes, metadata and expiry. `import` stores such entries again.
+
+mod sink;
 
 use crate::failure::Failure;
 use crate::import::no_twins;
@@ -15,15 +17,16 @@ use crate::rows::{Format, Writer};
 use clap::Args;
 use gramme_client::{Client, Entry, Listing};
 use serde_json::json;
+use sink::{Outcome, Sink};
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > everything.jsonl     import gives back all of it\n\nRows come in the order of the ring. A key with several siblings is named on stderr and left out,\nexcept from --format entries; the exit code is 3 if there was one, 1 if something else could not\nbe written."
+    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > everything.jsonl     import gives back all of it\n\nOnly --format entries keeps every type, byte, score and expiry. Other formats take JSON objects,\nhashes and sorted sets, and leave out what they would have to change.\n\nRows come in the order of the ring. A key with several siblings is named on stderr and left out,\nexcept from --format entries; the exit code is 3 if there was one, 1 if something else could not\nbe written."
 )]
 pub(crate) struct Export {
     /// The bucket
@@ -58,6 +61,10 @@ struct Count {
     written: u64,
     conflicts: u64,
     failed: u64,
+    /// The number of failed keys that a node of an earlier release could not list exactly.
+    inexact: u64,
+    /// The number of rows that were collections, which the file does not say.
+    collections: u64,
     /// The number of rows whose value expires or has metadata, which the file does not contain.
     bare: u64,
     /// The number of fields that got an apostrophe, because they look like formulas.
@@ -65,12 +72,6 @@ struct Count {
     reasons: Vec<String>,
     /// Columns that the user chose and that no row has.
     unseen: Vec<String>,
-}
-
-/// The output, with or without columns.
-enum Sink {
-    Rows(Writer<Box<dyn Write>>),
-    Entries(Box<dyn Write>),
 }
 
 impl Export {
@@ -100,6 +101,7 @@ impl Export {
         let copied = self.copy(client, &mut sink, &mut count, &mut progress).await;
         let time = progress.end();
         let whole = copied.and_then(|()| {
+            count.formulas = sink.formulas();
             count.unseen = sink.finish()?;
             Ok(())
         });
@@ -133,7 +135,7 @@ impl Export {
     ) -> Result<(), Failure> {
         let prefix = self.prefix.clone().map(OsString::into_vec).unwrap_or_default();
         let mut list =
-            client.list(&self.bucket, Listing { prefix: prefix.into(), after: None, values: true })?;
+            client.list_exact(&self.bucket, Listing { prefix: prefix.into(), after: None, values: true })?;
         let mut resumed = 0;
         while let Some(entry) = list.next().await? {
             count.keys += 1;
@@ -143,7 +145,7 @@ impl Export {
                 progress.remark("a node went away; the export goes on through another");
                 resumed = list.resumed();
             }
-            sink.take(&entry, count)?;
+            count.add(&entry, sink.take(client, &self.bucket, &entry).await?);
         }
         Ok(())
     }
@@ -157,6 +159,7 @@ impl Export {
                                     "conflicts": count.conflicts,
                                     "failed": count.failed,
                                     "bare": count.bare,
+                                    "collections": count.collections,
                                     "formulas": count.formulas,
                                     "reasons": count.reasons,
                                     "unseen_columns": count.unseen,
@@ -183,6 +186,12 @@ impl Export {
                 counted(count.bare, "row", "rows")
             );
         }
+        if count.collections > 0 {
+            eprintln!(
+                "{} from hashes or sorted sets, and would be imported as strings: --format entries keeps the type",
+                counted(count.collections, "row is", "rows are")
+            );
+        }
         if count.formulas > 0 {
             let formulas = counted(count.formulas, "formula", "formulas");
             eprintln!(
@@ -195,47 +204,29 @@ impl Export {
     }
 }
 
-impl Sink {
-    fn take(&mut self, entry: &Entry, count: &mut Count) -> Result<(), Failure> {
-        let values: Vec<_> = entry.values.iter().filter_map(|sibling| sibling.bytes.as_ref()).collect();
-        match (self, values.as_slice()) {
-            (Sink::Entries(output), _) => {
-                output.write_all(&entry.line)?;
-                output.write_all(b"\n")?;
-                count.written += 1;
+impl Count {
+    fn add(&mut self, entry: &Entry, outcome: Outcome) {
+        self.inexact += u64::from(matches!(outcome, Outcome::Inexact(_)));
+        match outcome {
+            Outcome::Written { loses_attributes, loses_type } => {
+                self.written += 1;
+                self.bare += u64::from(loses_attributes);
+                self.collections += u64::from(loses_type);
             }
-            (Sink::Rows(rows), [value]) => match rows.row(value)? {
-                Ok(()) => {
-                    count.written += 1;
-                    count.formulas = rows.formulas;
-                    count.bare += u64::from(says_more(entry));
-                }
-                Err(why) => {
-                    count.failed += 1;
-                    count.reason(entry, &why);
-                }
-            },
-            (Sink::Rows(_), several) => {
-                count.conflicts += 1;
-                count.reason(
+            Outcome::Siblings(count) => {
+                self.conflicts += 1;
+                self.reason(
                     entry,
-                    &format!("it has {} siblings: see them with `gramme get --siblings`", several.len()),
+                    &format!("it has {count} siblings: see them with `gramme get --siblings`"),
                 );
             }
-        }
-        Ok(())
-    }
-
-    /// Completes the output. Returns the columns that the user chose and that no row has.
-    fn finish(self) -> io::Result<Vec<String>> {
-        match self {
-            Sink::Rows(rows) => rows.finish().map(|(_, unseen)| unseen),
-            Sink::Entries(mut output) => output.flush().map(|()| Vec::new()),
+            Outcome::Refused(why) | Outcome::Inexact(why) => {
+                self.failed += 1;
+                self.reason(entry, &why);
+            }
         }
     }
-}
 
-impl Count {
     fn left_out(&self) -> u64 {
         self.conflicts + self.failed
     }
@@ -248,6 +239,12 @@ impl Count {
 
     fn verdict(&self) -> Result<(), Failure> {
         let of_all = format!("of {}", counted(self.keys, "key", "keys"));
+        if self.inexact > 0 {
+            return Err(Failure::failed(format!(
+                "{} {of_all} could not be exported, because the nodes run an earlier release: upgrade them, or use `gramme backup create`",
+                grouped(self.inexact)
+            )));
+        }
         if self.failed > 0 {
             return Err(Failure::failed(format!(
                 "{} {of_all} could not be written as rows: --format entries holds values of any kind",
@@ -262,13 +259,6 @@ impl Count {
         }
         Ok(())
     }
-}
-
-/// Whether a value expires or has metadata. In JSON a quote within a text has a backslash before it, so this finds
-/// only the field `expires`.
-fn says_more(entry: &Entry) -> bool {
-    let expires = std::str::from_utf8(&entry.line).is_ok_and(|line| line.contains("\"expires\":\""));
-    expires || entry.values.iter().any(|value| !value.meta.is_empty())
 }
 
 fn partial_of(out: &Path) -> PathBuf {

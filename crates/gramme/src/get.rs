@@ -4,7 +4,7 @@
 use crate::failure::Failure;
 use crate::keys::KeyArguments;
 use crate::nodes::Nodes;
-use crate::output::{print_json, print_line, print_value, remark_explanation};
+use crate::output::{print_json, print_line, print_value, remark, remark_explanation};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -68,7 +68,10 @@ impl Get {
             };
         }
         match got {
-            Got::One(value) => print_value(&value.bytes),
+            Got::One(value) => {
+                self.warn_of_replacements(client, &value.content_type, &value.bytes).await?;
+                print_value(&value.bytes)
+            }
             Got::Siblings(several) => Err(Failure::conflict(conflict(&self.key.name(), &several))),
             Got::Deleted(_) => Err(self.missing("does not exist: it was deleted, or has expired")),
             Got::Missing => Err(self.missing("does not exist")),
@@ -80,7 +83,18 @@ impl Get {
         let Some(several) = found else {
             return Err(self.missing("does not exist"));
         };
+        for sibling in &several.siblings {
+            let bytes = sibling.bytes.as_deref().unwrap_or_default();
+            self.warn_of_replacements(client, &sibling.content_type, bytes).await?;
+        }
         let Some(id) = &self.sibling else {
+            let mut attributes = several
+                .siblings
+                .iter()
+                .flat_map(|sibling| sibling.meta.values().chain([&sibling.content_type]));
+            if attributes.any(|text| text.contains(REPLACEMENT)) {
+                self.warn("has metadata in which U+FFFD may stand for bytes that are not UTF-8");
+            }
             return print_json(&as_json(&several));
         };
         match several.siblings.iter().find(|sibling| &sibling.id == id) {
@@ -88,6 +102,39 @@ impl Get {
             Some(_) => Err(self.missing("was deleted by that sibling")),
             None => Err(self.missing(&format!("has no sibling {id}: see them with --siblings"))),
         }
+    }
+
+    /// Warns if the JSON view of a collection may differ from what it holds. Earlier releases show infinite scores as `null`.
+    async fn warn_of_replacements(
+        &self,
+        client: &Client,
+        content_type: &str,
+        bytes: &[u8],
+    ) -> Result<(), Failure> {
+        let text = std::str::from_utf8(bytes)
+            .ok()
+            .filter(|_| content_type == "application/json")
+            .unwrap_or_default();
+        let has_replacement = text.contains(REPLACEMENT);
+        if !has_replacement && !text.contains("\":null") {
+            return Ok(());
+        }
+        match client.collection_type(&self.key.bucket, self.key.key()).await?.as_deref() {
+            Some(kind) if has_replacement => {
+                self.warn(&format!(
+                    "is a {kind}, shown as JSON in which U+FFFD may mark bytes that are not UTF-8"
+                ));
+            }
+            Some("zset") => {
+                self.warn("is a zset, shown as JSON in which null may stand for an infinite score")
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn warn(&self, what: &str) {
+        remark(&format!("{} {what}: `gramme export --format entries` gives it exactly", self.key.name()));
     }
 
     fn missing(&self, what: &str) -> Failure {
@@ -144,6 +191,7 @@ fn glimpse(sibling: &Sibling) -> String {
     }
 }
 
+const REPLACEMENT: char = '\u{fffd}';
 const GLIMPSE_CHARS: usize = 60;
 /// The most siblings that a message lists.
 const SHOWN_MAX: usize = 10;

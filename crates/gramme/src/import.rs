@@ -9,11 +9,13 @@ mod input;
 mod reasons;
 mod redis;
 mod store;
+mod target;
 
 use crate::failure::Failure;
 use crate::nodes::Nodes;
+use crate::paths;
 use crate::progress::Progress;
-use crate::rows::{self, Format, Options, Reader};
+use crate::rows::{self, Format, Options, Reader, Stored};
 use clap::Args;
 use count::Count;
 use encoding_rs::Encoding;
@@ -49,6 +51,9 @@ pub(crate) struct Import {
     /// The names of the columns of a TSV or CSV file that has no header
     #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
     columns: Vec<String>,
+    /// The member that holds the rows, if the file is one JSON object around them, such as features in GeoJSON
+    #[arg(long, value_name = "NAME")]
+    rows: Option<String>,
     /// The character between the fields of TSV or CSV, or tab [default: , ; tab or |, whichever the header has]
     #[arg(long, value_name = "CHAR", value_parser = separator)]
     separator: Option<u8>,
@@ -82,6 +87,11 @@ impl Import {
             return redis::parser::parse(&self.file);
         }
         let address = self.file.to_str().filter(|text| Address::is_meant(text));
+        if address.is_none() && paths::is_url(&self.file) {
+            return Err(Failure::usage(
+                "this URL names no Redis server, and files must be local: download the file first, or pipe it into `gramme import -`",
+            ));
+        }
         if address.is_none()
             && self.format.or_else(|| Format::promised(&self.file)).is_none()
             && redis::dump::is_meant(&self.file)
@@ -108,10 +118,9 @@ impl Import {
         let input = Input::open(&self.file)?;
         let (bytes, passed) = (input.bytes, input.passed.clone());
         let reader = self.reader(input, format)?;
-        if bytes.is_some() {
-            self.look_through(format)?;
-        }
+        let has_collections = bytes.is_some() && self.look_through(format)?;
         self.nodes.clone().with_spread_client(|client| async move {
+            target::prepare(&client, &self.bucket, has_collections).await?;
             let mut progress = Progress::begin(bytes, self.json);
             let mut count = Count::default();
             let broken = self.store(&client, reader, &passed, &mut count, &mut progress).await;
@@ -154,6 +163,7 @@ impl Import {
             backslashes: self.backslashes,
             verbatim: self.verbatim,
             columns: self.columns.clone(),
+            rows: self.rows.clone(),
         };
         let reader =
             Reader::new(input, format, &options, self.key.as_deref()).map_err(|why| match self.key {
@@ -168,8 +178,9 @@ impl Import {
         }
     }
 
-    /// Reads the file to its end before anything is stored, to refuse a file whose rows cannot be told apart.
-    fn look_through(&self, format: Format) -> Result<(), Failure> {
+    /// Reads the file to its end before anything is stored, to refuse a file whose rows cannot be told apart. Returns
+    /// whether it has collections.
+    fn look_through(&self, format: Format) -> Result<bool, Failure> {
         let input = Input::open(&self.file)?;
         let (bytes, passed) = (input.bytes, input.passed.clone());
         let mut reader = self.reader(input, format)?;
@@ -177,18 +188,22 @@ impl Import {
         if !self.json && bytes.is_some_and(|bytes| bytes > LONG_BYTES) {
             progress.remark("reading the file to its end before anything is stored");
         }
-        let mut rows = 0;
+        let (mut rows, mut has_collections) = (0, false);
         let broken = loop {
             match reader.next() {
-                Ok(Some(_)) => rows += 1,
+                Ok(Some(row)) => {
+                    rows += 1;
+                    has_collections |= row.is_ok_and(|row| row.values.iter().any(Stored::is_collection));
+                }
                 Ok(None) => break None,
                 Err(why) => break Some(why),
             }
             progress.at(rows, passed.get());
         };
         progress.end();
-        broken
-            .map_or(Ok(()), |why| Err(Failure::failed(format!("{}; nothing was stored", self.naming(&why)))))
+        broken.map_or(Ok(has_collections), |why| {
+            Err(Failure::failed(format!("{}; nothing was stored", self.naming(&why))))
+        })
     }
 
     /// Stores the rows of the file. Returns an error if it had to stop before the end.

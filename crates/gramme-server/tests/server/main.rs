@@ -9,6 +9,7 @@ mod board;
 mod buckets;
 mod cluster;
 mod databases;
+mod exact;
 mod http;
 mod join;
 mod large_collections;

@@ -1,37 +1,54 @@
-//! Reads a line of `gramme export --format entries`: a key with all its values and their metadata, in the form in
-//! which nodes list keys over HTTP.
+//! Reads a line of `gramme export --format entries`: a key with all its values, as nodes list it over HTTP
+//! (`docs/format/entries.md`).
 
-use super::{Life, Stored, object};
+use super::{Exact, Life, Stored, object};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use gramme_server::time;
+use bytes::Bytes;
+use gramme_server::exact::{Data, ExactValue};
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 #[derive(Deserialize)]
-struct Entry {
+struct Entry<'j> {
     key: Option<String>,
     key_base64: Option<String>,
-    values: Vec<Value>,
+    #[serde(borrow)]
+    values: Vec<&'j RawValue>,
 }
 
-#[derive(Deserialize)]
-struct Value {
-    text: Option<String>,
-    base64: Option<String>,
-    #[serde(default)]
-    content_type: String,
-    #[serde(default)]
-    meta: BTreeMap<String, String>,
-    expires: Option<String>,
+impl Entry<'_> {
+    fn parse(line: &[u8]) -> Result<Entry<'_>, String> {
+        serde_json::from_slice(line).map_err(|error| format!("it is no entry: {error}"))
+    }
 }
 
 /// Returns the key and its values.
 pub(super) fn entry(text: &str) -> Result<(Vec<u8>, Vec<Stored>), String> {
-    let entry: Entry = serde_json::from_str(text).map_err(|error| format!("it is no entry: {error}"))?;
-    let key = bytes(entry.key, entry.key_base64).ok_or("it has no key")?;
+    let entry = Entry::parse(text.as_bytes())?;
+    let key = entry.key.map(String::into_bytes).or_else(|| STANDARD.decode(entry.key_base64?).ok());
+    let key = key.ok_or("it has no key")?;
     let values = entry.values.into_iter().map(stored).collect::<Result<Vec<_>, _>>()?;
-    if values.is_empty() { Err("it has no value".to_string()) } else { Ok((key, values)) }
+    match values.len() {
+        0 => Err("it has no value".to_string()),
+        2.. if values.iter().any(Stored::is_collection) => Err("a collection has no siblings".to_string()),
+        _ => Ok((key, values)),
+    }
+}
+
+/// Returns the values of a line without decoding them.
+pub(crate) fn entry_values(line: &[u8]) -> Result<Vec<ExactValue<'_>>, String> {
+    Entry::parse(line)?.values.into_iter().map(|json| ExactValue::parse(json.get().as_bytes())).collect()
+}
+
+/// Whether a value may be the JSON text that earlier releases have listed in place of a collection.
+pub(crate) fn may_be_collection(value: &ExactValue<'_>) -> bool {
+    let is_compound = |text: Bytes| matches!(text.first(), Some(b'{' | b'['));
+    !value.is_typed()
+        && value.content_type() == "application/json"
+        && value.metadata().is_ok_and(|meta| meta.is_empty())
+        && value.view().is_ok_and(|text| text.is_some_and(is_compound))
 }
 
 /// Whether a line of JSON looks like an entry, which a row never does by chance.
@@ -44,25 +61,28 @@ pub(super) fn is_entry(text: &[u8]) -> bool {
     })
 }
 
-fn stored(value: Value) -> Result<Stored, String> {
-    let life = match &value.expires {
-        None => Life::Forever,
-        Some(at) => Life::Until(
-            time::read_iso(at).ok_or_else(|| format!("{at:?} is no time such as {}", time::iso(0)))?,
-        ),
+fn stored(json: &RawValue) -> Result<Stored, String> {
+    let parsed = ExactValue::parse(json.get().as_bytes())?;
+    let value = parsed.decode(0)?;
+    let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).ok();
+    let content_type = text(&value.content_type);
+    let meta: BTreeMap<String, String> =
+        value.meta.iter().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect();
+    let (bytes, is_collection) = match value.data {
+        Data::String(bytes) => (bytes.into(), false),
+        Data::Collection(_) => (Vec::new(), true),
+    };
+    let exact = Exact {
+        json: json.get().to_owned().into(),
+        is_collection,
+        may_be_collection: may_be_collection(&parsed),
+        is_required: is_collection || content_type.is_none() || meta.len() < value.meta.len(),
     };
     Ok(Stored {
-        bytes: bytes(value.text, value.base64).ok_or("one of its values has neither text nor base64")?,
-        content_type: Some(value.content_type).filter(|media| !media.is_empty()),
-        meta: value.meta,
-        life,
+        bytes,
+        content_type: content_type.filter(|media| !media.is_empty()),
+        meta,
+        life: value.expires_ms.map_or(Life::Forever, Life::Until),
+        exact: Some(exact),
     })
-}
-
-fn bytes(text: Option<String>, base64: Option<String>) -> Option<Vec<u8>> {
-    match (text, base64) {
-        (Some(text), _) => Some(text.into_bytes()),
-        (None, Some(base64)) => STANDARD.decode(base64).ok(),
-        (None, None) => None,
-    }
 }

@@ -41,7 +41,8 @@ impl<R: BufRead> Lines<R> {
             let taken = end.unwrap_or(part.len());
             text.extend_from_slice(&part[..taken]);
             if text.len() > self.longest {
-                return Err(format!("line {} is longer than {} bytes", self.number, self.longest));
+                let hint = if self.number == 1 && text.starts_with(b"{") { ROWS_HINT } else { "" };
+                return Err(format!("line {} is longer than {} bytes{hint}", self.number, self.longest));
             }
             let cr = part.get(taken) == Some(&b'\r');
             self.input.consume(taken + usize::from(end.is_some()));
@@ -78,4 +79,6 @@ impl Line {
     }
 }
 
+/// The advice for a JSON object that is too large to be a row.
+pub(super) const ROWS_HINT: &str = ": if this object has the rows in an array, name that with --rows";
 pub(super) const BYTE_ORDER_MARK: &str = "\u{feff}";

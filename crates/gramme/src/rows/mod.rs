@@ -21,9 +21,11 @@ mod values;
 mod write;
 
 pub(crate) use decode::named as encoding;
+pub(crate) use entry::{entry_values, may_be_collection};
 pub(crate) use read::Reader;
 pub(crate) use write::Writer;
 
+use bytes::Bytes;
 use clap::ValueEnum;
 use encoding_rs::Encoding;
 use std::collections::BTreeMap;
@@ -38,7 +40,7 @@ pub(crate) enum Format {
     Csv,
     /// One JSON object a line, as it was stored; one array of them is read too
     Jsonl,
-    /// One line for each key, with all its siblings and their metadata, whatever bytes they contain
+    /// One line for each key, of any type, with all its siblings, bytes, metadata and expiry
     Entries,
 }
 
@@ -70,6 +72,8 @@ pub(crate) struct Options {
     pub(crate) verbatim: bool,
     /// The names of the columns, if the file has no header.
     pub(crate) columns: Vec<String>,
+    /// The member that holds the rows, if the file is one JSON object around them.
+    pub(crate) rows: Option<String>,
 }
 
 /// One key, and the values to store under it.
@@ -89,6 +93,29 @@ pub(crate) struct Stored {
     pub(crate) content_type: Option<String>,
     pub(crate) meta: BTreeMap<String, String>,
     pub(crate) life: Life,
+    /// The same value in the exact form, if it comes from an entry.
+    pub(crate) exact: Option<Exact>,
+}
+
+/// A value of an entry, as nodes take it under `Gramme-Exact`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Exact {
+    pub(crate) json: Bytes,
+    pub(crate) is_collection: bool,
+    /// See [`may_be_collection`].
+    pub(crate) may_be_collection: bool,
+    /// Whether a plain PUT, which is all that earlier releases take, would store something else.
+    pub(crate) is_required: bool,
+}
+
+impl Stored {
+    pub(crate) fn is_collection(&self) -> bool {
+        self.exact.as_ref().is_some_and(|exact| exact.is_collection)
+    }
+
+    pub(crate) fn may_be_collection(&self) -> bool {
+        self.exact.as_ref().is_some_and(|exact| exact.may_be_collection)
+    }
 }
 
 /// How long a value lives.

@@ -21,13 +21,31 @@ pub(super) fn object(text: &str) -> Result<Object<'_>, String> {
 /// Returns the key of a row: a text, or a number as it is written.
 pub(super) fn key(row: &Object<'_>, column: &str) -> Result<String, String> {
     let Some(value) = field(row, column).map(unwrapped) else {
-        return Err(format!("it has no {column:?} to take a key from"));
+        let hint = member_with_rows(row, column, NESTING_MAX)
+            .map(|name| format!("; if the rows are in its array {name:?}, add --rows {name}"));
+        return Err(format!("it has no {column:?} to take a key from{}", hint.unwrap_or_default()));
     };
     match value.get().as_bytes()[0] {
         b'"' => usable(text(value)?),
         b'-' | b'0'..=b'9' => Ok(value.get().to_string()),
         _ => Err(format!("its {column:?} is neither text nor a number")),
     }
+}
+
+/// Returns the name of a member that is an array of objects, such as the `features` of GeoJSON. It prefers one whose
+/// first object has the key column, and searches `depth` levels of objects.
+fn member_with_rows(wrapper: &Object<'_>, column: &str, depth: usize) -> Option<String> {
+    let has_key = |value: &RawValue| {
+        let items: Vec<&RawValue> = serde_json::from_str(value.get()).ok()?;
+        Some(field(&object(items.first()?.get()).ok()?, column).is_some())
+    };
+    let arrays = wrapper.iter().rev().filter_map(|(name, value)| Some((name, has_key(value)?)));
+    let nested = |(name, value): (&String, &&RawValue)| {
+        let inner = member_with_rows(&object(value.get()).ok()?, column, depth.checked_sub(1)?)?;
+        Some(format!("{name}.{inner}"))
+    };
+    let best = arrays.max_by_key(|(_, has_key)| *has_key).map(|(name, _)| name.clone());
+    best.or_else(|| wrapper.iter().find_map(nested))
 }
 
 /// Returns the field with this name, or the one to which the name leads through objects, as `user.id` does.
@@ -71,3 +89,6 @@ pub(super) fn on_one_line(text: &str) -> String {
     };
     text.chars().filter(keep).collect()
 }
+
+/// How many objects deep a message looks for the rows of a file.
+const NESTING_MAX: usize = 3;

@@ -53,6 +53,9 @@ impl<R: BufRead> Reader<R> {
             verbatim: options.verbatim,
         };
         reader.rows = match format {
+            Format::Tsv | Format::Csv if options.rows.is_some() => {
+                return Err("--rows is for JSON: leave it out, or add --format jsonl".to_string());
+            }
             Format::Tsv | Format::Csv if !options.columns.is_empty() => {
                 Rows::Table(Header::given(format, options, key)?)
             }
@@ -68,10 +71,11 @@ impl<R: BufRead> Reader<R> {
                 return Err("JSON names its own columns: leave --columns out".to_string());
             }
             Format::Jsonl | Format::Entries => {
-                if format == Format::Entries {
+                // Only entries need no key column, and the first one may be as long as any.
+                if format == Format::Entries || key.is_none() {
                     reader.lines.allow(ENTRY_BYTES_MAX);
                 }
-                if reader.begins_with_entry()? || format == Format::Entries {
+                if reader.begins_with_entry(options.rows.as_deref())? || format == Format::Entries {
                     reader.lines.allow(ENTRY_BYTES_MAX);
                     Rows::Entries
                 } else {
@@ -84,10 +88,13 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Whether the first object of the file is an entry. A file without objects needs no key.
-    fn begins_with_entry(&mut self) -> Result<bool, String> {
+    fn begins_with_entry(&mut self, member: Option<&str>) -> Result<bool, String> {
         let is_keyless = self.key.is_empty();
-        if Values::are_in(self.lines.input.fill_buf().map_err(unreadable)?) {
+        if member.is_some() || Values::are_in(self.lines.input.fill_buf().map_err(unreadable)?) {
             let values = self.values.insert(Values::new());
+            if let Some(member) = member {
+                values.enter(&mut self.lines.input, member)?;
+            }
             return Ok(values.first(&mut self.lines.input)?.map_or(is_keyless, entry::is_entry));
         }
         self.held = next_with_words(&mut self.lines)?;
@@ -108,7 +115,7 @@ impl<R: BufRead> Reader<R> {
     pub(crate) fn next(&mut self) -> Result<Option<Result<Row, BadRow>>, String> {
         if let Some(values) = &mut self.values {
             let Some((line, value)) = values.next(&mut self.lines.input)? else { return Ok(None) };
-            return Ok(Some(row(line, self.object(value))));
+            return Ok(Some(row(line, self.object(line, value))));
         }
         loop {
             let held = self.held.take();
@@ -138,15 +145,22 @@ impl<R: BufRead> Reader<R> {
                     header.row(fields).map(|(key, json)| (key.into_bytes(), vec![as_json(json)]))
                 }
                 _ if line.text.trim_ascii().is_empty() => continue,
-                Rows::Objects | Rows::Entries => self.object(line.text),
+                Rows::Objects | Rows::Entries => self.object(number, line.text),
             };
             return Ok(Some(row(number, found)));
         }
     }
 
-    fn object(&self, text: Vec<u8>) -> Found {
+    fn object(&mut self, line: u64, text: Vec<u8>) -> Found {
         let text = utf8(text)?;
-        if matches!(self.rows, Rows::Entries) { entry::entry(&text) } else { keyed(&text, &self.key) }
+        if !matches!(self.rows, Rows::Entries) {
+            return keyed(&text, &self.key);
+        }
+        let (key, values) = entry::entry(&text)?;
+        if values.iter().any(Stored::may_be_collection) {
+            self.remarks.add(Oddity::UntypedJson, line);
+        }
+        Ok((key, values))
     }
 }
 
@@ -256,6 +270,7 @@ fn as_json(json: String) -> Stored {
         content_type: Some("application/json".to_string()),
         meta: BTreeMap::new(),
         life: Life::Usual,
+        exact: None,
     }
 }
 

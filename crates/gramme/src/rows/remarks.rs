@@ -22,6 +22,8 @@ pub(super) enum Oddity {
     Formula,
     /// A quoted field continues over lines that look like rows.
     RowsInField,
+    /// An entry has JSON text and no type, as earlier releases have exported collections.
+    UntypedJson,
 }
 
 /// For each kind of remark, the number of the first such line, and how many such lines there are.
@@ -54,6 +56,9 @@ impl Oddity {
             }
             Oddity::Formula => {
                 "an apostrophe before a formula, as export writes it, was left out: --verbatim keeps it"
+            }
+            Oddity::UntypedJson => {
+                "JSON without a type is imported as a string: if it was a collection that an earlier release exported, export it again with this one"
             }
             Oddity::RuleKept => "a line of dashes was taken for a row",
             Oddity::NullKept => "\\N is kept as text: some databases write it for no value",

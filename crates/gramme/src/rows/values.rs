@@ -1,6 +1,7 @@
-//! Reads JSON objects that are not one on each line: they may all be in one array, or take several lines each.
+//! Reads JSON objects that are not one on each line: they may all be in one array, which may be a member of
+//! an object, or take several lines each.
 
-use super::lines::BYTE_ORDER_MARK;
+use super::lines::{BYTE_ORDER_MARK, ROWS_HINT};
 use super::unreadable;
 use gramme_core::limits::ROW_BYTES_MAX;
 use std::io::BufRead;
@@ -13,6 +14,8 @@ pub(super) struct Values {
     array: Option<u64>,
     /// The first value, if `first` has read it already.
     held: Option<(u64, Vec<u8>)>,
+    /// How many objects are open around the array.
+    wrappers: usize,
 }
 
 impl Values {
@@ -26,7 +29,95 @@ impl Values {
     }
 
     pub(super) fn new() -> Values {
-        Values { line: 1, array: None, held: None }
+        Values { line: 1, array: None, held: None, wrappers: 0 }
+    }
+
+    /// Skips to the array that a member of the file's object holds. A name with dots leads through nested objects.
+    pub(super) fn enter<R: BufRead>(&mut self, input: &mut R, path: &str) -> Result<(), String> {
+        let mut rest = path;
+        loop {
+            if !self.skip_past(input, b'{')? {
+                return Err(format!("line {}: --rows {path} needs a JSON object here", self.line));
+            }
+            self.wrappers += 1;
+            match self.find_member(input, rest)? {
+                Some(inner) => rest = inner,
+                None => break,
+            }
+        }
+        if !self.skip_past(input, b'[')? {
+            return Err(format!("line {}: {path:?} is not an array of rows", self.line));
+        }
+        self.array = Some(self.line);
+        Ok(())
+    }
+
+    /// Skips to the value of the member with which a path begins. Returns the rest of the path, if there is one.
+    fn find_member<'p, R: BufRead>(
+        &mut self,
+        input: &mut R,
+        path: &'p str,
+    ) -> Result<Option<&'p str>, String> {
+        let mut others = Vec::new();
+        while let Some(name) = self.member_name(input)? {
+            if name == path {
+                return Ok(None);
+            }
+            if let Some(rest) = path.strip_prefix(&name).and_then(|rest| rest.strip_prefix('.')) {
+                return Ok(Some(rest));
+            }
+            self.value(input)?;
+            if others.len() < NAMES_SHOWN_MAX {
+                others.push(name);
+            }
+        }
+        Err(format!("its object has no member {path:?} for --rows: it has {others:?}"))
+    }
+
+    /// Reads the name of the next member, and skips to its value. Returns `None` at the end of the object.
+    fn member_name<R: BufRead>(&mut self, input: &mut R) -> Result<Option<String>, String> {
+        self.skip_past(input, b',')?;
+        if self.skip_past(input, b'}')? {
+            return Ok(None);
+        }
+        let (line, name) = self.value(input)?;
+        let (Ok(name), true) = (serde_json::from_slice(&name), self.skip_past(input, b':')?) else {
+            return Err(format!("line {line}: the object around the rows is malformed: is the file whole?"));
+        };
+        self.skip_blanks(input)?;
+        Ok(Some(name))
+    }
+
+    /// Reads what follows the array, to notice a file that is cut off or has more rows.
+    fn leave<R: BufRead>(&mut self, input: &mut R) -> Result<(), String> {
+        for _ in 0..std::mem::take(&mut self.wrappers) {
+            while self.member_name(input)?.is_some() {
+                self.value(input)?;
+            }
+        }
+        self.skip_blanks(input)?;
+        match peek(input)? {
+            Some(_) => {
+                Err(format!("line {}: with --rows the file must end after its first object", self.line))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Skips blanks, and then `byte` if it comes next. Returns whether it did.
+    fn skip_past<R: BufRead>(&mut self, input: &mut R, byte: u8) -> Result<bool, String> {
+        self.skip_blanks(input)?;
+        let is_next = peek(input)? == Some(byte);
+        input.consume(usize::from(is_next));
+        Ok(is_next)
+    }
+
+    fn skip_blanks<R: BufRead>(&mut self, input: &mut R) -> Result<(), String> {
+        let is_blank = |byte: &u8| byte.is_ascii_whitespace() || BYTE_ORDER_MARK.as_bytes().contains(byte);
+        while let Some(byte) = peek(input)?.filter(is_blank) {
+            self.pass(input, byte);
+        }
+        Ok(())
     }
 
     /// Returns the first value without removing it.
@@ -48,35 +139,50 @@ impl Values {
             };
             match byte {
                 b'[' if self.array.is_none() => self.array = Some(self.line),
+                b']' if self.wrappers > 0 => {
+                    self.pass(input, byte);
+                    self.array = None;
+                    return self.leave(input).map(|()| None);
+                }
                 b']' => self.array = None,
                 _ if is_between(byte) || BYTE_ORDER_MARK.as_bytes().contains(&byte) => {}
                 _ => break,
             }
             self.pass(input, byte);
         }
+        self.value(input).map(Some)
+    }
+
+    /// Reads the value that begins here, and returns it with its first line.
+    fn value<R: BufRead>(&mut self, input: &mut R) -> Result<(u64, Vec<u8>), String> {
         let begun = self.line;
         let mut value = Vec::new();
         let (mut depth, mut in_text, mut escaped) = (0_u32, false, false);
-        while let Some(byte) = peek(input)?.filter(|byte| depth > 0 || in_text || !is_between(*byte)) {
+        while let Some(byte) = peek(input)? {
+            let ends_scalar = is_between(byte) || !value.is_empty() && matches!(byte, b':' | b'}');
+            if depth == 0 && !in_text && ends_scalar {
+                break;
+            }
             self.pass(input, byte);
             value.push(byte);
             match byte {
                 _ if in_text => (in_text, escaped) = (escaped || byte != b'"', !escaped && byte == b'\\'),
                 b'"' => in_text = true,
                 b'{' | b'[' => depth += 1,
-                b'}' | b']' if depth == 1 => return Ok(Some((begun, value))),
+                b'}' | b']' if depth == 1 => return Ok((begun, value)),
                 b'}' | b']' => depth = depth.saturating_sub(1),
                 _ => {}
             }
             if value.len() > ROW_BYTES_MAX {
+                let hint = if self.array.is_none() && self.wrappers == 0 { ROWS_HINT } else { "" };
                 return Err(format!(
-                    "line {begun}: the value that begins here is longer than {ROW_BYTES_MAX} bytes"
+                    "line {begun}: the value that begins here is longer than {ROW_BYTES_MAX} bytes{hint}"
                 ));
             }
         }
         match depth > 0 || in_text {
             true => Err(format!("line {begun}: the value that begins here never ends")),
-            false => Ok(Some((begun, value))),
+            false => Ok((begun, value)),
         }
     }
 
@@ -94,3 +200,6 @@ fn peek<R: BufRead>(input: &mut R) -> Result<Option<u8>, String> {
 fn is_between(byte: u8) -> bool {
     byte.is_ascii_whitespace() || matches!(byte, b',' | b']')
 }
+
+/// The most members that a message names.
+const NAMES_SHOWN_MAX: usize = 10;

@@ -262,3 +262,32 @@ fn json_objects_may_stand_in_an_array_or_over_several_lines() {
     assert_eq!(bad[1].as_ref().unwrap_err().0, 3);
     assert_eq!(bad[2], Err((3, "it is not a JSON object".to_string())));
 }
+
+#[test]
+fn rows_inside_an_object_are_pointed_out_and_read_by_name() {
+    let geo = r#"{"type":"FeatureCollection","bbox":[0,1],"features":[{"id":"a"},{"id":7}],"count":2}"#;
+    let api =
+        "{\n \"took\" : 3,\n \"hits\" : {\"more\":null, \"hits\": [\n{\"id\":\"a\"},\n{\"id\":7}\n]}\n}\n";
+    let with_rows = |member: &str, text: &str| {
+        whole(Format::Jsonl, text, Options { rows: Some(member.to_string()), ..Options::default() })
+    };
+    for (text, member) in [(geo, "features"), (api, "hits.hits")] {
+        let (_, refusal) = read(Format::Jsonl, text).remove(0).unwrap_err();
+        assert!(refusal.ends_with(&format!("add --rows {member}")), "{refusal}");
+        let (rows, _) = with_rows(member, text).unwrap();
+        assert_eq!(rows, [Ok(("a".into(), r#"{"id":"a"}"#.into())), Ok(("7".into(), r#"{"id":7}"#.into()))]);
+        for end in 0..text.trim_end().len() {
+            assert!(with_rows(member, &text[..end]).is_err(), "cut off after {}", &text[..end]);
+        }
+    }
+    assert_eq!(with_rows("rows", r#"{"rows":[]}"#), Ok((vec![], vec![])));
+    for (member, text, reason) in [
+        ("feature", geo, r#"it has ["type", "bbox", "features", "count"]"#),
+        ("type", geo, "is not an array"),
+        ("features", "[]", "needs a JSON object"),
+        ("features", &geo.repeat(2), "must end after its first object"),
+    ] {
+        let refusal = with_rows(member, text).unwrap_err();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+}

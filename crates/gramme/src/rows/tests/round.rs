@@ -109,16 +109,25 @@ fn an_entry_comes_in_as_what_it_was() {
     ] {
         let mut reader = Reader::new(text.as_bytes(), format, &Options::default(), None).unwrap();
         assert!(reader.has_keys());
-        let row = reader.next().unwrap().unwrap().unwrap();
+        let mut row = reader.next().unwrap().unwrap().unwrap();
+        assert!(
+            row.values.iter_mut().all(|value| value.exact.take().is_some_and(|exact| !exact.is_required))
+        );
         assert_eq!((row.key, row.values.len()), (b"\0\xff".to_vec(), 2));
         let pen = Stored {
             bytes: b"pen".to_vec(),
             content_type: Some("text/plain".to_string()),
             meta: [("by".to_string(), "ann".to_string())].into(),
             life: Life::Until(1_795_369_685_123),
+            exact: None,
         };
-        let plain =
-            Stored { bytes: vec![0xff], content_type: None, meta: BTreeMap::new(), life: Life::Forever };
+        let plain = Stored {
+            bytes: vec![0xff],
+            content_type: None,
+            meta: BTreeMap::new(),
+            life: Life::Forever,
+            exact: None,
+        };
         assert_eq!(row.values, [pen, plain]);
     }
 }

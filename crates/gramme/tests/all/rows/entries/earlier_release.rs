@@ -1,0 +1,92 @@
+//! Release 5ab0ddf3 exported collections as JSON text without a type, and its nodes list them so.
+
+use super::redis::Redis;
+use super::{GOLDEN, IMPORT, import};
+use crate::local::{Local, gramme, told};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+/// What 5ab0ddf3 has exported of five strings, the hash `cart` and the sorted set `board`.
+const FILE: &str = include_str!("../../../golden/entries-5ab0ddf3.jsonl");
+
+#[test]
+fn its_files_import_and_do_not_turn_live_collections_into_strings() {
+    let cluster = Local::start(1);
+    let mut redis = Redis::connect(&cluster, 0, 0);
+    redis.text("HSET cart ink 1");
+    let output = import(&cluster, "default", FILE);
+    let printed = told(&output);
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(
+        printed.contains("6 rows stored") && printed.contains("(cart): the key holds a hash"),
+        "{printed}"
+    );
+    assert!(printed.contains("JSON without a type is imported as a string"), "{printed}");
+    assert_eq!(redis.text("HGETALL cart"), "[ink 1]");
+    assert_eq!(redis.text("INCR hits"), ":6");
+    assert_eq!(redis.text("PEXPIRETIME session"), ":4102444800123");
+    assert_eq!(redis.call(&[b"GET".to_vec(), b"key\xff".to_vec()]), r"\xfe\x01");
+
+    redis.text("DEL cart");
+    assert!(import(&cluster, "default", FILE).status.success());
+    assert_eq!(cluster.ok(0, &["get", "default", "cart"], b""), r#"{"pen":"2"}"#);
+}
+
+#[test]
+fn its_nodes_export_and_import_strings_and_collections_fail_by_name() {
+    let node = start_earlier_node();
+    let run = |arguments: &[&str], stdin: &str| {
+        let mut input = tempfile::tempfile().unwrap();
+        input.write_all(stdin.as_bytes()).unwrap();
+        std::io::Seek::rewind(&mut input).unwrap();
+        gramme(arguments).args(["--node", &node]).stdin(input).output().unwrap()
+    };
+    let entries = run(&["export", "default", "--format", "entries"], "");
+    let printed = told(&entries);
+    assert_eq!((entries.status.code(), entries.stdout.lines().count()), (Some(1), 5), "{printed}");
+    assert!(printed.contains("cart: it is a hash") && printed.contains("board: it is a zset"), "{printed}");
+    assert!(printed.contains("2 of 7 keys could not be exported"), "{printed}");
+
+    let rows = told(&run(&["export", "default"], ""));
+    assert!(rows.contains(r#"{"pen":"2"}"#) && rows.contains("board: it is a zset"), "{rows}");
+
+    let imported = run(&[&IMPORT[..], &["default"]].concat(), GOLDEN);
+    let printed = told(&imported);
+    assert!(!imported.status.success() && printed.contains("1 row stored"), "{printed}");
+    assert!(printed.contains("(cart): its node runs an earlier release"), "{printed}");
+}
+
+/// Starts a server that answers as a node of 5ab0ddf3 with the keys of [`FILE`] does, and returns its URL.
+fn start_earlier_node() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        listener.incoming().for_each(|socket| drop(std::thread::spawn(move || answer(socket?))));
+    });
+    url
+}
+
+fn answer(socket: TcpStream) -> std::io::Result<()> {
+    let mut socket = BufReader::new(socket);
+    let mut head = String::new();
+    while socket.read_line(&mut head)? > "\r\n".len() {}
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    socket.read_exact(&mut vec![0; length.unwrap_or(0)])?;
+    let (status, header, body) = match head.split(' ').take(2).collect::<Vec<_>>()[..] {
+        _ if head.contains("gramme-exact") => {
+            (400, "", r#"{"detail":"unknown header \"gramme-exact\": did you mean gramme-explain?"}"#)
+        }
+        ["GET", "/v1/cluster/status"] => (200, "", "{}"),
+        ["GET", "/v1/buckets/default"] => (200, "", r#"{"mode":"lww"}"#),
+        ["GET", "/v1/kv/default?values=1"] => (200, "", FILE),
+        ["HEAD", "/v1/kv/default/cart"] => (200, "gramme-type: hash\r\n", ""),
+        ["HEAD", "/v1/kv/default/board"] => (200, "gramme-type: zset\r\n", ""),
+        ["PUT", _] => (204, "gramme-context: AQ\r\n", ""),
+        _ => (404, "", "{}"),
+    };
+    let length = body.len();
+    write!(
+        socket.get_mut(),
+        "HTTP/1.1 {status} X\r\nconnection: close\r\n{header}content-length: {length}\r\n\r\n{body}"
+    )
+}
