@@ -2,6 +2,7 @@
 //! costs the same however many elements there are.
 
 mod codec;
+mod scan;
 mod sums;
 
 pub use codec::{read_versions, write_versions};
@@ -18,6 +19,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
+use scan::HashIndex;
 use sums::{added, shown};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -77,6 +79,8 @@ pub struct Elements {
     by_name: Sorted<Bytes, Element>,
     /// The members of a sorted set by score. Other kinds have none.
     by_score: Sorted<(Score, Bytes), ()>,
+    /// The names of a large hash, set or sorted set in the order of a scan.
+    by_hash: Option<HashIndex>,
     bytes: u64,
     checksum: u64,
     /// Set if the elements are elsewhere: how many there are.
@@ -94,13 +98,14 @@ impl Eq for Elements {}
 impl Elements {
     pub fn new(kind: Kind) -> Elements {
         let (by_name, by_score) = (Sorted::default(), Sorted::default());
-        Elements { kind, by_name, by_score, bytes: 0, checksum: kind.letter().into(), elsewhere: None }
+        let checksum = kind.letter().into();
+        Elements { kind, by_name, by_score, by_hash: None, bytes: 0, checksum, elsewhere: None }
     }
 
     /// Returns the same collection without its elements. It says what there is, and nobody can read or change it.
     pub fn summary(&self) -> Elements {
         let elsewhere = Some(self.len());
-        Elements { by_name: Sorted::default(), by_score: Sorted::default(), elsewhere, ..*self }
+        Elements { bytes: self.bytes, checksum: self.checksum, elsewhere, ..Elements::new(self.kind) }
     }
 
     /// Whether the elements are elsewhere.
@@ -248,6 +253,11 @@ impl Elements {
         let (comes, goes) = (weigh(&new), weigh(&old));
         self.checksum = self.checksum.wrapping_add(comes.0).wrapping_sub(goes.0);
         self.bytes = self.bytes + comes.1 - goes.1;
+        match (&mut self.by_hash, &old, &new) {
+            (Some(index), None, Some(_)) => index.insert(name),
+            (Some(index), Some(_), None) => index.remove(name),
+            _ => self.index_if_large(),
+        }
         if self.kind == Kind::Sorted {
             let [new, old] = [new, old].map(|it| it.map(|it| Score::read(&it.shown())));
             if new != old {
@@ -297,6 +307,7 @@ impl Elements {
             elements.by_score = Sorted::of(places);
         }
         elements.by_name = Sorted::of(all);
+        elements.index_if_large();
         elements
     }
 

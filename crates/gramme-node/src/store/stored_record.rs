@@ -102,8 +102,8 @@ pub(crate) fn element_bytes(record: &Record) -> usize {
     record.large_collections().map(|elements| elements.bytes() as usize).max().unwrap_or(0)
 }
 
-/// What an element of a decoded collection takes.
-pub(super) const ELEMENT_BYTES: usize = 220;
+/// What an element of a decoded collection takes, with its entry in the index for scans.
+pub(super) const ELEMENT_BYTES: usize = 265;
 
 /// What a record takes beside its own bytes: its place in the cache's tables, the heads of its buffers, and what the
 /// buffers and the allocator round up.
