@@ -163,6 +163,29 @@ pub const TRANSACTION_COMMANDS_MAX: usize = 256 << 10;
 pub const TRANSACTION_BYTES_MAX: usize = RESP_COMMAND_BYTES_MAX;
 /// Keys that one client may watch.
 pub const WATCHED_KEYS_MAX: usize = 1024;
+/// Bytes of the reply to one Redis command or transaction. The largest hash fits whole.
+pub const REPLY_BYTES_MAX: usize = 96 << 20;
+/// Bytes that each element of a reply counts for beside its own.
+pub const REPLY_ELEMENT_BYTES: usize = 24;
+const _: () = assert!(
+    REPLY_BYTES_MAX + UNREAD_PAUSE_BYTES < UNREAD_CLIENT_BYTES_MAX,
+    "a client must be able to read the largest reply"
+);
+/// Elements of a result that is not part of one collection: a union, a SORT with GET, or random members that may repeat.
+pub const RESULT_ELEMENTS_MAX: usize = 2 * COLLECTION_ELEMENTS_MAX;
+/// Elements that one Redis command may visit. Its shard serves nobody else meanwhile.
+pub const COMMAND_VISITS_MAX: usize = 8 * COLLECTION_ELEMENTS_MAX;
+/// Bytes of elements that count as one more visit, where a command compares or copies them.
+pub const VISIT_BYTES: usize = 256;
+/// Bytes and elements that one Redis command or transaction may write.
+pub const DRAFT_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX;
+pub const DRAFT_ELEMENTS_MAX: usize = 4 * COLLECTION_ELEMENTS_MAX;
+/// Processor time of one run of a script, in milliseconds. Its shard serves nobody else meanwhile.
+pub const SCRIPT_MS: u64 = 20;
+/// Bytes of a script's Lua heap. Its reply, its writes, and the arguments and the reply of each command it calls may each have as many.
+pub const SCRIPT_MEMORY_BYTES_MAX: usize = 16 << 20;
+/// Elements that one command of a script may visit: more than it could in the script's time.
+pub const SCRIPT_VISITS_MAX: usize = 1 << 18;
 /// Bytes of messages that wait until a Redis client reads them. A node disconnects a subscriber with more, as Redis does.
 pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 /// Bytes of messages that wait for all subscribers of a node together. A message that waits for several counts once.

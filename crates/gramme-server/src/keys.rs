@@ -40,7 +40,7 @@ pub(crate) use cursor::Cursor;
 pub(crate) use delivery::put_back_for_ever;
 #[cfg(test)]
 pub(crate) use draft::written_by;
-pub(crate) use draft::{Command, Draft, Found, Looks};
+pub(crate) use draft::{Budget, Command, Draft, Exceeded, Found, Looks};
 pub(crate) use members::ReliesOn;
 pub(crate) use pages::Listing;
 pub(crate) use turn::Turn;

@@ -10,11 +10,13 @@ mod write;
 use super::busy::Part;
 use super::client::KeyClient;
 use super::current::Current;
-use super::draft::{Change, Command, Draft, Found, Looks, Over, new_sibling};
+use super::draft::{Budget, Change, Command, Draft, Found, Looks, Over, new_sibling};
+use super::turn::Turn;
 use crate::service::of_several;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::bucket::BucketSettings;
+use gramme_core::collection::{Edit, To};
 use gramme_core::limits::{RESP_COMMAND_BYTES_MAX, UNREAD_PAUSE_BYTES};
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, Outcome, Sibling};
@@ -36,7 +38,7 @@ pub(crate) type Committed<A> = Result<A, Box<Failure>>;
 
 /// Runs one command over the keys of a bucket.
 pub(crate) async fn commit_one<C: Command>(client: &KeyClient<'_>, command: &C) -> Committed<C::Answer> {
-    match commit(client, &[command], Found::new(), &|_| false).await {
+    match commit(client, &[command], Found::new(), &|_| false, 0).await {
         Ok((mut answers, _)) => answers.pop().unwrap_or_else(|| Err(busy(Outcome::NotApplied))),
         Err(Refusal::Failed(failure)) => Err(failure),
         Err(Refusal::Changed) => Err(busy(Outcome::NotApplied)),
@@ -44,12 +46,14 @@ pub(crate) async fn commit_one<C: Command>(client: &KeyClient<'_>, command: &C) 
 }
 
 /// Runs commands over the keys of one bucket. `found` has the keys that were read already. If a watched key changes before
-/// anything is written, nothing is. Returns the answers, and the keys that may have changed.
+/// anything is written, nothing is. `replied` is the size of the replies that their transaction has already.
+/// Returns the answers, and the keys that may have changed.
 pub(crate) async fn commit<C: Command>(
     client: &KeyClient<'_>,
     commands: &[&C],
     found: Found,
     is_watched: &dyn Fn(&Key) -> bool,
+    replied: usize,
 ) -> Result<(Vec<Committed<C::Answer>>, Vec<Key>), Refusal> {
     let settings = bucket_of(commands).map(|bucket| client.shard.node.settings(bucket));
     let ttl_ms = settings.as_ref().map_or(0, |settings| settings.ttl_ms);
@@ -71,17 +75,23 @@ pub(crate) async fn commit<C: Command>(
     let written = || commands.iter().filter(|it| it.writes()).flat_map(|it| it.keys()).flatten();
     let mut alone = queues.wait(written().cloned()).await;
     let mut has_queued = false;
+    let mut discoveries = 0;
     for _ in 0..ATTEMPTS_MAX {
         work.read(unread, only_presence).await?;
         if work.written.is_empty() {
             now_ms = work.now_ms();
         }
         let mut draft = Draft::new(&work.found, now_ms, ttl_ms);
+        draft.budget = Budget::new(&client.shard.service, replied);
         let mut answers = Vec::with_capacity(commands.len());
-        for some in commands.chunks(AT_A_STRETCH) {
-            answers.extend(some.iter().map(|command| draft.run(*command)));
-            if some.len() == AT_A_STRETCH {
-                tokio::task::yield_now().await;
+        let mut turn = (commands.len() > 1).then(Turn::begin);
+        for command in commands {
+            answers.push(draft.run(*command));
+            if let Some(limit) = draft.budget.exceeded() {
+                return Err(work.refusal(Reason::Invalid(limit.to_string())));
+            }
+            if let Some(turn) = &mut turn {
+                turn.step().await;
             }
         }
         unread = match draft.into_changes() {
@@ -104,6 +114,7 @@ pub(crate) async fn commit<C: Command>(
             }
             Err(lacking) => {
                 unread = lacking;
+                discoveries += 1;
                 continue;
             }
         };
@@ -112,6 +123,11 @@ pub(crate) async fn commit<C: Command>(
             let told = told.collect();
             return Ok((told, work.written.into_keys().chain(work.failed.into_keys()).collect()));
         }
+    }
+    if discoveries == ATTEMPTS_MAX {
+        return Err(work.refusal(Reason::Invalid(format!(
+            "the script ran {ATTEMPTS_MAX} times and each time used further keys that it has not named: name them in KEYS"
+        ))));
     }
     let outcome = if work.written.is_empty() { Outcome::NotApplied } else { Outcome::MaybeApplied };
     Err(Refusal::Failed(busy(outcome)))
@@ -284,15 +300,23 @@ impl Work<'_, '_> {
         self.found.values().map(|got| got.now_ms).fold(now_ms, u64::max)
     }
 
+    /// Refuses all writes if the homes would refuse one for its size.
     fn check_sizes(&self, wanted: &BTreeMap<Key, Change>) -> Result<(), Refusal> {
-        let Some(max) = self.settings.as_ref().map(|settings| settings.value_bytes_max) else {
-            return Ok(());
+        let max = match (&self.settings, wanted.keys().next()) {
+            (Some(settings), _) => settings.value_bytes_max,
+            (None, Some(key)) if wanted.len() > 1 => {
+                self.client.shard.node.settings(key.bucket()).value_bytes_max
+            }
+            (None, _) => return Ok(()),
         };
-        let too_large = wanted.values().find_map(|change| match &change.sibling.content {
-            Content::Value(value) => Some(value.len() as u64).filter(|&bytes| bytes > max),
-            Content::Tombstone | Content::Elements(_) => None,
-        });
-        too_large.map_or(Ok(()), |bytes| Err(refused(Reason::ValueTooLarge { bytes, max })))
+        wanted.values().try_for_each(|change| check_size(change, max)).map_err(refused)
+    }
+
+    /// Returns the refusal of commands that an earlier run may have written some keys for.
+    fn refusal(&self, reason: Reason) -> Refusal {
+        let is_untouched = self.written.is_empty() && self.failed.is_empty();
+        let outcome = if is_untouched { Outcome::NotApplied } else { Outcome::MaybeApplied };
+        Refusal::Failed(Box::new(Failure { outcome, ..Failure::not_applied(reason) }))
     }
 
     /// Returns the answer of a command, or the failure of one of its keys.
@@ -316,6 +340,28 @@ impl Work<'_, '_> {
     }
 }
 
+/// Checks a change against the largest value of its bucket and the limits of collections. Removing elements is always allowed.
+fn check_size(change: &Change, max: u64) -> Result<(), Reason> {
+    let check = |bytes: usize| match bytes as u64 {
+        bytes if bytes > max => Err(Reason::ValueTooLarge { bytes, max }),
+        _ => Ok(()),
+    };
+    let mut edits =
+        change.edits.iter().flat_map(|(edits, _)| &edits.list).filter(|edit| edit.to != To::Gone).peekable();
+    let grows = edits.peek().is_some();
+    edits.try_for_each(|Edit { name, to }| match to {
+        To::Value(value) => check(name.len().max(value.len())),
+        To::Sum(_) | To::Gone => check(name.len()),
+    })?;
+    match &change.sibling.content {
+        Content::Value(value) => check(value.len()),
+        Content::Elements(elements) if grows => elements
+            .check_size()
+            .map_err(|too_large| Reason::Invalid(format!("{too_large}: remove some elements"))),
+        Content::Tombstone | Content::Elements(_) => Ok(()),
+    }
+}
+
 /// Returns how many bytes the values of a key have. Those of a collection are shared with the node's own copy.
 fn bytes_of(got: &Got) -> usize {
     let value = |sibling: &Sibling| sibling.live_value(0).map_or(0, Bytes::len);
@@ -335,5 +381,3 @@ fn busy(outcome: Outcome) -> Box<Failure> {
 pub(crate) const TOGETHER: usize = 64;
 /// How often commands begin again because other clients change the same keys.
 const ATTEMPTS_MAX: usize = 128;
-/// How many commands run before other tasks on this thread get their turn.
-const AT_A_STRETCH: usize = 1024;

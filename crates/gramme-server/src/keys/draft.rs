@@ -1,7 +1,11 @@
 //! A draft of what keys hold, while commands run over them one after another: what was read, and what earlier commands
 //! have made of it. Nothing is written to the cluster here.
 
+mod budget;
+
 use super::current::{Current, Expiry};
+use budget::Pending;
+pub(crate) use budget::{Budget, Exceeded};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Edits, To};
 use gramme_core::counter::{self, NoSum};
@@ -46,6 +50,8 @@ pub(crate) type Found = BTreeMap<Key, Got>;
 pub(crate) struct Draft<'f> {
     found: &'f Found,
     changes: BTreeMap<Key, Change>,
+    pending: Pending,
+    pub(crate) budget: Budget,
     /// The keys of the command that runs, and whether it looks at them.
     keys: Cow<'f, [Option<Key>]>,
     looks: bool,
@@ -61,7 +67,7 @@ pub(crate) struct Draft<'f> {
 }
 
 /// What commands have changed.
-pub(crate) struct Changes(BTreeMap<Key, Change>);
+pub(crate) struct Changes(BTreeMap<Key, Change>, Pending);
 
 /// The new content of a key.
 #[derive(Clone, Debug, PartialEq)]
@@ -126,7 +132,20 @@ impl<'f> Draft<'f> {
     /// Starts with the keys as they were read.
     pub(super) fn new(found: &'f Found, now_ms: u64, ttl_ms: u64) -> Draft<'f> {
         let (changes, keys, lacking) = (BTreeMap::new(), Cow::Borrowed(&[][..]), BTreeSet::new());
-        Draft { found, changes, keys, looks: false, is_script: false, ran: 0, lacking, now_ms, ttl_ms }
+        let (pending, budget) = (Pending::default(), Budget::default());
+        Draft {
+            found,
+            changes,
+            pending,
+            budget,
+            keys,
+            looks: false,
+            is_script: false,
+            ran: 0,
+            lacking,
+            now_ms,
+            ttl_ms,
+        }
     }
 
     /// Runs a command. The keys that it looks at must have been read, or set by an earlier command.
@@ -166,7 +185,9 @@ impl<'f> Draft<'f> {
 
     /// Returns what the commands have changed of a key, for a change that takes its place.
     pub(super) fn take_change(&mut self, at: usize) -> Option<Change> {
-        self.changes.remove(self.keys[at].as_ref()?)
+        let change = self.changes.remove(self.keys[at].as_ref()?);
+        self.charge_replacement(change.as_ref(), 0);
+        change
     }
 
     pub(super) fn change_members(
@@ -182,12 +203,12 @@ impl<'f> Draft<'f> {
 
     /// Returns what the commands have changed so far, for [`Draft::go_back`].
     pub(crate) fn so_far(&self) -> Changes {
-        Changes(self.changes.clone())
+        Changes(self.changes.clone(), self.pending)
     }
 
     /// Forgets all that was changed since then.
     pub(crate) fn go_back(&mut self, before: Changes) {
-        self.changes = before.0;
+        Changes(self.changes, self.pending) = before;
     }
 
     /// Returns whether the commands have deleted a key.
@@ -291,6 +312,7 @@ impl<'f> Draft<'f> {
     pub(crate) fn copy(&mut self, from: usize, to: usize) {
         if let Some(held) = self.current(from).sibling().cloned() {
             let content = held.content.clone();
+            self.charge_copy(&content);
             self.put_copy(to, &held, content);
         }
     }
@@ -364,7 +386,9 @@ impl<'f> Draft<'f> {
 
     fn change(&mut self, at: usize, change: Change) {
         if let Some(key) = &self.keys[at] {
-            self.changes.insert(key.clone(), change);
+            let bytes = change.value_bytes();
+            let replaced = self.changes.insert(key.clone(), change);
+            self.charge_replacement(replaced.as_ref(), bytes);
         }
     }
 }

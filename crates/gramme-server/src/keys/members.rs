@@ -40,6 +40,10 @@ impl Draft<'_> {
         relies: ReliesOn,
     ) -> Result<(), Unchanged> {
         let mut members = self.members(at, kind)?;
+        if self.charge_edits(&list).is_err() {
+            // The draft will be discarded.
+            return Ok(());
+        }
         let changed = Arc::make_mut(&mut members);
         for edit in &list {
             changed.edit(edit, Dot::default(), Stamp::default(), None).map_err(Unchanged::NoSum)?;

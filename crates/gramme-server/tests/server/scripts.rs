@@ -1,6 +1,9 @@
 //! Lua scripts of Redis clients, and their limits.
 
-use crate::cluster::{Cluster, ONE};
+mod bounds;
+
+use crate::cluster::{Cluster, ONE, until};
+use crate::users::add;
 use crate::wire::{Redis, is_frozen};
 
 fn say(redis: &mut Redis, words: &[&str]) -> String {
@@ -40,7 +43,7 @@ fn scripts_run_as_one_command() {
     for (script, why) in [
         ("redis.call('set', 'late', 1) while true do pcall(error) end", "took more than 20 ms"),
         ("while true do xpcall(error, function() while true do end end) end", "took more than 20 ms"),
-        ("local s = 'x' while true do s = s .. s end", "not enough memory"),
+        ("local s = 'x' while true do s = s .. s end", "changed nothing"),
         ("return string.find(string.rep('a', 30), string.rep('a?', 30) .. 'b')", "plain text only"),
         ("return redis.call('incr', 'text')", "value is not an integer"),
         ("return redis.call('pfadd', 'l', 1)", "does not support this command"),
@@ -62,6 +65,74 @@ fn scripts_run_as_one_command() {
     assert_eq!(say(&mut redis, &["SCRIPT", "FLUSH"]), "+OK");
     assert!(say(&mut redis, &["EVALSHA", &name, "0", "21"]).starts_with("-NOSCRIPT"));
     assert!(say(&mut redis, &["EVAL_RO", "return redis.call('del', 'ann')", "0"]).contains("read-only"));
+}
+
+/// Laravel's queue pops a job and then decodes it with cjson.
+#[test]
+fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    assert_eq!(say(&mut redis, &["RPUSH", "jobs", "a", "b"]), ":2");
+    let after_pop = |rest: &str| format!("local job = redis.call('lpop', KEYS[1]) {rest}");
+    for (rest, name) in [
+        ("return cjson.decode(job)", "cjson"),
+        ("return pcall(string.match, job, '.')", "string.match"),
+        ("return redis.pcall('publish', 'done', job)", "PUBLISH"),
+        ("return pcall(redis.call, 'pfadd', 'seen', job)", "PFADD"),
+        ("return redis.pcall('xinfo', 'groups', 'stream')", "XINFO GROUPS"),
+        ("return redis.pcall('copy', 'a', 'b', 'db', 1)", "option DB"),
+        ("return redis.pcall('set', string.rep('k', 2000), job)", "1024"),
+        ("return redis.pcall('set', 'k', job, 'ex', 1e12)", "2,200 years"),
+        ("return string.rep(job, 2e7)", "16 MiB"),
+    ] {
+        let script = after_pop(rest);
+        let alone = say(&mut redis, &["EVAL", &script, "1", "jobs"]);
+        assert_eq!(say(&mut redis, &["MULTI"]), "+OK");
+        say(&mut redis, &["EVAL", &script, "1", "jobs"]);
+        say(&mut redis, &["LLEN", "jobs"]);
+        let in_transaction = say(&mut redis, &["EXEC"]);
+        assert!(alone.contains(name) && alone.contains("changed nothing"), "{rest}: {alone}");
+        assert_eq!(in_transaction, format!("[{alone} :2]"));
+    }
+    for large in ["redis.pcall('set', 'k', large)", "redis.pcall('hset', 'h', 'f', large)"] {
+        let script = after_pop(&format!("local large = ARGV[1] {large}"));
+        let refused = say(&mut redis, &["EVAL", &script, "1", "jobs", &"x".repeat(1100 << 10)]);
+        assert!(refused.starts_with("-ERR") && refused.contains("not_applied"), "{refused}");
+    }
+    assert_eq!(say(&mut redis, &["LRANGE", "jobs", "0", "-1"]), "[a b]");
+
+    // As in Redis, other errors keep the earlier writes.
+    for rest in ["error('no')", "redis.call('nonsense')"] {
+        let failed = say(&mut redis, &["EVAL", &after_pop(rest), "1", "jobs"]);
+        assert!(failed.starts_with("-ERR") && !failed.contains("changed nothing"), "{failed}");
+    }
+    assert_eq!(say(&mut redis, &["LLEN", "jobs"]), ":0");
+}
+
+#[test]
+fn each_call_of_a_script_gets_other_random_numbers() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    for _ in 0..10 {
+        assert_eq!(
+            say(&mut redis, &["EVAL", "return redis.call('sadd', KEYS[1], math.random())", "1", "s"]),
+            ":1"
+        );
+    }
+}
+
+#[test]
+fn a_user_with_permissions_on_a_prefix_may_not_flush_scripts() {
+    let cluster = Cluster::start(&ONE);
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let shop = add(&cluster, &admin, "shop", &["read:default/shop:", "write:default/shop:"]);
+    let mut redis = Redis::connect(cluster.resp(0));
+    until(|| redis.ask(&format!("AUTH shop {shop}")) == "+OK").expect("the node knows the user");
+    let name = say(&mut redis, &["SCRIPT", "LOAD", "return 1"]);
+    assert!(redis.ask("SCRIPT FLUSH").starts_with("-NOPERM"));
+    assert_eq!(say(&mut redis, &["EVALSHA", &name, "0"]), ":1");
+    assert_eq!(redis.ask(&format!("AUTH ada {admin}")), "+OK");
+    assert_eq!(redis.ask("SCRIPT FLUSH"), "+OK");
 }
 
 /// Commands that relied on one key once gave up if many came at the same time.

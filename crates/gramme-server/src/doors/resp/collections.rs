@@ -1,16 +1,19 @@
 //! What the commands of all collections share.
 
+pub(super) mod joins;
+mod scan;
+
 use super::command::{Action, WRONG_TYPE};
-use super::glob::Pattern;
 use super::numbers::integer;
 use super::reply::Reply;
 use super::word;
-use crate::keys::{Draft, Looks, ReliesOn};
+use crate::keys::{Budget, Draft, Looks, ReliesOn};
 use crate::metrics::Op;
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To, Unchanged};
+use gramme_core::limits::VISIT_BYTES;
+pub(super) use scan::scan;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 /// Makes the action of a command that only reads collections.
 pub(super) fn look(run: impl Fn(&Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
@@ -44,56 +47,6 @@ pub(super) fn remove(draft: &mut Draft<'_>, kind: Kind, names: &[Bytes]) -> Resu
     Ok(Reply::Integer((before.len() - left.len()) as i64))
 }
 
-/// Reads the arguments of HSCAN, SSCAN or ZSCAN.
-pub(super) fn scan(args: &[Bytes], kind: Kind) -> Result<Action, Reply> {
-    let cursor = std::str::from_utf8(&args[2]).map(|cursor| cursor.strip_prefix('-').unwrap_or(cursor));
-    if !cursor.is_ok_and(|cursor| cursor.parse::<u64>().is_ok()) {
-        return Err(Reply::err("invalid cursor"));
-    }
-    let options = scan_options(&args[3..], kind);
-    Ok(Action::look(move |draft| {
-        let members = match draft.members(0, kind) {
-            Ok(members) => members,
-            Err(why) => return unchanged(why),
-        };
-        let mut found = Vec::new();
-        match &options {
-            // As in Redis, a wrong option is an error only if there is a key.
-            _ if members.is_empty() => {}
-            Err(refusal) => return refusal.clone(),
-            Ok((pattern, with_values)) => {
-                for (name, value) in members.iter().filter(|(name, _)| pattern.matches(name)) {
-                    found.push(Reply::Value(name.clone()));
-                    found.extend(with_values.then_some(Reply::Value(value)));
-                }
-            }
-        }
-        Reply::Array(vec![Reply::Text("0".into()), Reply::Array(found)])
-    }))
-}
-
-/// Reads the options behind the cursor: which elements to answer, and whether with their values.
-fn scan_options(args: &[Bytes], kind: Kind) -> Result<(Pattern, bool), Reply> {
-    let (mut pattern, mut with_values) = (Pattern::read(b"*")?, kind != Kind::Set);
-    let mut options = args.iter();
-    while let Some(option) = options.next() {
-        match (&*word(option), kind) {
-            ("match", _) => {
-                pattern = Pattern::read(options.next().ok_or_else(|| Reply::err("syntax error"))?)?
-            }
-            ("count", _) => {
-                let count = integer(options.next().ok_or_else(|| Reply::err("syntax error"))?)?;
-                if count < 1 {
-                    return Err(Reply::err("syntax error"));
-                }
-            }
-            ("novalues", Kind::Hash) => with_values = false,
-            _ => return Err(Reply::err("syntax error")),
-        }
-    }
-    Ok((pattern, with_values))
-}
-
 /// Reads `key [count [option]]`, the arguments of a command that chooses elements at random.
 pub(super) fn random(args: &[Bytes], option: &str) -> Result<(Option<i64>, bool), Reply> {
     let count = args.get(2).map(|count| integer(count)).transpose()?;
@@ -114,13 +67,19 @@ pub(super) fn random(args: &[Bytes], option: &str) -> Result<(Option<i64>, bool)
 }
 
 /// Returns the names of so many elements, chosen at random. If the count is negative, they may come several times.
-pub(super) fn some_of(members: &Elements, count: i64) -> Vec<Bytes> {
+pub(super) fn some_of(budget: &Budget, members: &Elements, count: i64) -> Result<Vec<Bytes>, Reply> {
     let all = members.len();
     let name = |place| members.at(place).map(|(name, _)| name);
     if count < 0 {
-        let count = if all == 0 { 0 } else { count.unsigned_abs().min(REPEATED_MAX) };
-        return (0..count).filter_map(|_| name(below(all))).collect();
+        let count = if all == 0 { 0 } else { count.unsigned_abs() as usize };
+        budget.check_result(count)?;
+        budget.visit(count)?;
+        let taken: Vec<Bytes> = (0..count).filter_map(|_| name(below(all))).collect();
+        // Callers look the names up again, and one long name may be there many times.
+        budget.visit(taken.iter().map(|name| name.len() / VISIT_BYTES).sum())?;
+        return Ok(taken);
     }
+    budget.visit(all.min(count as usize))?;
     let mut chosen = BTreeSet::new();
     // Each step chooses among one place more, and takes the new place if the chosen one is taken (Floyd).
     for last in all - all.min(count as usize)..all {
@@ -131,12 +90,12 @@ pub(super) fn some_of(members: &Elements, count: i64) -> Vec<Bytes> {
     for at in (1..taken.len()).rev() {
         taken.swap(at, below(at + 1));
     }
-    taken
+    Ok(taken)
 }
 
 /// Returns a random number below this one.
 fn below(end: usize) -> usize {
-    (crate::random::request_id().0 % end as u128) as usize
+    (crate::random::word() % end as u64) as usize
 }
 
 /// Reads `[LIMIT limit]`: up to where a command counts. 0 means that it counts all.
@@ -151,14 +110,6 @@ pub(super) fn most(options: &[Bytes]) -> Result<usize, Reply> {
         most = limit.ok_or_else(|| Reply::err("LIMIT can't be negative"))?;
     }
     Ok(if most == 0 { usize::MAX } else { most })
-}
-
-/// Returns how many names all collections have, up to `most`.
-pub(super) fn in_common(mut all: Vec<Arc<Elements>>, most: usize) -> Reply {
-    all.sort_by_key(|one| one.len());
-    let Some((first, others)) = all.split_first() else { return Reply::Integer(0) };
-    let found = first.names().filter(|name| others.iter().all(|other| other.contains(name)));
-    Reply::Integer(found.take(most).count() as i64)
 }
 
 /// Reads a number that is at least `min`. `error` is the answer to any other.
@@ -188,6 +139,3 @@ pub(super) fn of_several<E>(
     }
     Ok((keys.to_vec(), end, count))
 }
-
-/// How many members SRANDMEMBER answers with a negative count.
-const REPEATED_MAX: u64 = 10_000;

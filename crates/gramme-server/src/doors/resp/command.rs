@@ -228,7 +228,7 @@ impl KeyCommand {
             Ok(key) => Ok(Some(key)),
             // The argument is empty or too long, so there is no such key.
             Err(_) if may_lack => Ok(None),
-            Err(bad) => Err(Reply::err(bad)),
+            Err(bad) => Err(Reply::Unsupported(bad.to_string())),
         };
         let keys = entry.keys_among(args).map(key).collect::<Result<_, _>>()?;
         let wants_text = TEXT_COMMANDS.contains(&entry.name);
@@ -289,10 +289,10 @@ impl crate::keys::Command for KeyCommand {
     }
 
     fn run(&self, draft: &mut Draft<'_>) -> Reply {
-        if self.wants_text && (0..draft.len()).any(|at| draft.current(at).kind().is_some()) {
-            return Reply::Error(WRONG_TYPE.into());
-        }
-        self.action.run(draft)
+        let is_wrong_type = self.wants_text && (0..draft.len()).any(|at| draft.current(at).kind().is_some());
+        let reply = if is_wrong_type { Reply::Error(WRONG_TYPE.into()) } else { self.action.run(draft) };
+        draft.budget.finish_command(reply.size());
+        reply
     }
 }
 

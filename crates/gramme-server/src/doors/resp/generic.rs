@@ -119,8 +119,8 @@ pub(super) fn copy(args: &[Bytes]) -> Result<Action, Reply> {
         match &*word(option) {
             "replace" => replace = true,
             "db" => {
-                return Err(Reply::err(
-                    "the option DB of COPY is not supported: GET the value, SELECT the other database, and SET it there",
+                return Err(Reply::Unsupported(
+                    "the option DB of COPY is not supported: GET the value, SELECT the other database, and SET it there".into(),
                 ));
             }
             _ => return Err(Reply::err("syntax error")),

@@ -36,7 +36,7 @@ impl Pattern {
     /// Reads a pattern that a client has sent. Refuses one that is longer than any key could need.
     pub(super) fn read(pattern: &[u8]) -> Result<Pattern, Reply> {
         if pattern.len() > PATTERN_BYTES_MAX {
-            return Err(Reply::err(format_args!(
+            return Err(Reply::Unsupported(format!(
                 "the pattern has {} bytes: at most {PATTERN_BYTES_MAX} are allowed",
                 pattern.len()
             )));
@@ -57,15 +57,23 @@ impl Pattern {
         Pattern { elements, bytes_min }
     }
 
-    pub(super) fn matches(&self, mut text: &[u8]) -> bool {
+    /// Returns whether a short text matches, such as a key. This may take as many steps as the square of its length.
+    pub(super) fn matches(&self, text: &[u8]) -> bool {
+        let mut steps = usize::MAX;
+        self.matches_within(text, &mut steps) == Some(true)
+    }
+
+    /// Returns whether a text matches, and counts the steps down. Returns `None` if they run out.
+    pub(super) fn matches_within(&self, mut text: &[u8], steps: &mut usize) -> Option<bool> {
         if text.len() < self.bytes_min {
-            return false;
+            return Some(false);
         }
         let mut pattern = &self.elements[..];
         let mut retry: Option<(&[Element], &[u8])> = None;
         loop {
+            *steps = steps.checked_sub(1)?;
             match (pattern, text) {
-                ([Element::Star], _) | ([], []) => return true,
+                ([Element::Star], _) | ([], []) => return Some(true),
                 ([Element::Star, rest @ ..], _) => {
                     retry = Some((rest, text));
                     pattern = rest;
@@ -78,7 +86,7 @@ impl Pattern {
                 _ => {}
             }
             // If the rest does not match, the last star takes one byte more.
-            let Some((rest, [_, left @ ..])) = retry else { return false };
+            let Some((rest, [_, left @ ..])) = retry else { return Some(false) };
             retry = Some((rest, left));
             (pattern, text) = (rest, left);
         }
@@ -176,8 +184,15 @@ mod tests {
         assert!(pattern.matches(b"xxab") && !pattern.matches(b"b"));
         let longer = Pattern::read(&[b'a'; PATTERN_BYTES_MAX + 1]).err().expect("it is too long");
         assert!(
-            matches!(longer, super::Reply::Error(text) if text.contains("has 65537 bytes: at most 65536"))
+            matches!(longer, super::Reply::Unsupported(text) if text.contains("has 65537 bytes: at most 65536"))
         );
+    }
+
+    #[test]
+    fn matching_stops_when_its_steps_run_out() {
+        let pattern = Pattern::of(&[b"*", &[b'a'; 100][..], b"b"].concat());
+        assert_eq!(pattern.matches_within(&[b'a'; 1000], &mut 10_000), None);
+        assert_eq!(pattern.matches_within(&[b'a'; 1000], &mut 100_000), Some(false));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The commands of hashes: fields with values under one key. Nodes that change different fields at the same time keep both changes.
 
-use super::collections::{change, random, remove, scan, some_of, unchanged};
+use super::collections::{self, change, random, remove, scan, some_of, unchanged};
 use super::command::Action;
 use super::decimal::{Decimal, INFINITE};
 use super::numbers::integer;
@@ -14,6 +14,15 @@ use std::sync::Arc;
 /// Makes the action of a command that only reads a hash.
 fn look(run: impl Fn(&Elements) -> Reply + 'static) -> Action {
     Action::look(move |draft| fields(draft).map_or_else(|refusal| refusal, |fields| run(&fields)))
+}
+
+/// Makes the action of a command that reads all fields of a hash.
+fn look_at_all(run: impl Fn(&Elements) -> Reply + 'static) -> Action {
+    collections::look(move |draft| {
+        let fields = fields(draft)?;
+        draft.budget.visit(fields.len())?;
+        Ok(run(&fields))
+    })
 }
 
 fn fields(draft: &Draft<'_>) -> Result<Arc<Elements>, Reply> {
@@ -118,17 +127,17 @@ pub(super) fn hmget(args: &[Bytes]) -> Result<Action, Reply> {
 /// `HGETALL key`.
 pub(super) fn hgetall(_: &[Bytes]) -> Result<Action, Reply> {
     let pair = |(name, value): (&Bytes, Bytes)| (Reply::Value(name.clone()), Reply::Value(value));
-    Ok(look(move |fields| Reply::Map(fields.iter().map(pair).collect())))
+    Ok(look_at_all(move |fields| Reply::Map(fields.iter().map(pair).collect())))
 }
 
 /// `HKEYS key`.
 pub(super) fn hkeys(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|fields| Reply::values(fields.names().cloned())))
+    Ok(look_at_all(|fields| Reply::values(fields.names().cloned())))
 }
 
 /// `HVALS key`.
 pub(super) fn hvals(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|fields| Reply::Array(fields.iter().map(|(_, value)| Reply::Value(value)).collect())))
+    Ok(look_at_all(|fields| Reply::Array(fields.iter().map(|(_, value)| Reply::Value(value)).collect())))
 }
 
 /// `HLEN key`.
@@ -151,20 +160,21 @@ pub(super) fn hstrlen(args: &[Bytes]) -> Result<Action, Reply> {
 /// `HRANDFIELD key [count [WITHVALUES]]`. With a negative count, fields may come several times.
 pub(super) fn hrandfield(args: &[Bytes]) -> Result<Action, Reply> {
     let (count, with_values) = random(args, "withvalues")?;
-    Ok(look(move |fields| {
-        let mut taken = some_of(fields, count.unwrap_or(1));
+    Ok(collections::look(move |draft| {
+        let fields = fields(draft)?;
+        let mut taken = some_of(&draft.budget, &fields, count.unwrap_or(1))?;
         if count.is_none() {
-            return taken.pop().map_or(Reply::Null, Reply::Value);
+            return Ok(taken.pop().map_or(Reply::Null, Reply::Value));
         }
         if with_values {
-            let pair = |field| (value_of(fields, &field), Reply::Value(field));
-            return Reply::Pairs(taken.into_iter().map(pair).map(|(value, field)| (field, value)).collect());
+            let pair = |field: Bytes| (Reply::Value(field.clone()), value_of(&fields, &field));
+            return Ok(Reply::Pairs(taken.into_iter().map(pair).collect()));
         }
-        Reply::values(taken)
+        Ok(Reply::values(taken))
     }))
 }
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count]`: answers all fields at once.
+/// `HSCAN key cursor [MATCH pattern] [COUNT count]`.
 pub(super) fn hscan(args: &[Bytes]) -> Result<Action, Reply> {
     scan(args, Kind::Hash)
 }

@@ -19,6 +19,7 @@ use gramme_core::limits::RESP_COMMAND_BYTES_MAX;
 use gramme_core::{PartitionId, Record};
 use gramme_wire::Failure;
 use md5::{Digest, Md5};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 /// `SCAN cursor [MATCH pattern] [COUNT n] [TYPE type]`.
@@ -154,29 +155,27 @@ pub(super) async fn keys(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> R
         Err(refusal) => return refusal,
     };
     let service = &shard.service;
+    let bytes = Cell::new(0);
     let partitions = stream::iter(0..service.partitions()).map(async |partition| {
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
         let take = |key: Bytes, _: &Record| {
             // Keeps no more keys once they exceed the limit, since KEYS is refused then.
-            if bytes <= RESP_COMMAND_BYTES_MAX && pattern.matches(&key) {
-                bytes += key.len() + KEY_OVERHEAD_BYTES;
+            if bytes.get() <= RESP_COMMAND_BYTES_MAX && pattern.matches(&key) {
+                bytes.set(bytes.get() + key.len() + KEY_OVERHEAD_BYTES);
                 keys.push(Reply::Value(key));
             }
         };
-        each_key(service, scope, partition, prefix, take).await.map(|()| (keys, bytes))
+        each_key(service, scope, partition, prefix, take).await.map(|()| keys)
     });
     let mut partitions = std::pin::pin!(partitions.buffered(AHEAD));
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
     while let Some(keys) = partitions.next().await {
         match keys {
-            Ok((keys, more)) => {
-                bytes += more;
-                found.extend(keys);
-            }
+            Ok(keys) => found.extend(keys),
             Err(failure) => return Reply::Failed(failure),
         }
-        if bytes > RESP_COMMAND_BYTES_MAX {
-            return Reply::err("there are too many keys for one answer: use SCAN");
+        if bytes.get() > RESP_COMMAND_BYTES_MAX {
+            return Reply::Unsupported("there are too many keys for one answer: use SCAN".into());
         }
     }
     Reply::Array(found)

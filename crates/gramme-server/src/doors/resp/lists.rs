@@ -3,7 +3,7 @@
 
 mod pop;
 
-use super::collections::{change, count_of, unchanged};
+use super::collections::{self, change, count_of, unchanged};
 use super::command::Action;
 use super::numbers::integer;
 use super::reply::Reply;
@@ -141,11 +141,15 @@ pub(super) fn lpos(args: &[Bytes]) -> Result<Action, Reply> {
         }
     }
     let (end, before) = (if rank < 0 { End::Right } else { End::Left }, rank.unsigned_abs() as usize - 1);
-    Ok(look(move |list| {
-        let equal = from(list, end).take(looks_at).filter(|(_, _, item)| *item == value);
+    Ok(collections::look(move |draft| {
+        let list = list(draft, 0)?;
+        let equal = from(&list, end).take(looks_at).filter(|(_, _, item)| *item == value);
         let mut places = equal.map(|(at, ..)| Reply::Integer(at as i64)).skip(before);
         Ok(match count {
-            Some(count) => Reply::Array(places.take(count).collect()),
+            Some(count) => {
+                let visited = |place| draft.budget.visit(1).map(|()| place);
+                Reply::Array(places.take(count).map(visited).collect::<Result<_, _>>()?)
+            }
             None => places.next().unwrap_or(Reply::Null),
         })
     }))
@@ -170,8 +174,10 @@ fn all_if_0(count: usize) -> usize {
 /// `LRANGE key start stop`.
 pub(super) fn lrange(args: &[Bytes]) -> Result<Action, Reply> {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
-    Ok(look(move |list| {
+    Ok(collections::look(move |draft| {
+        let list = list(draft, 0)?;
         let range = within(list.len(), start, stop);
+        draft.budget.visit(range.len())?;
         Ok(Reply::Array(
             list.iter_from(range.start).take(range.len()).map(|(_, item)| Reply::Value(item)).collect(),
         ))
@@ -254,7 +260,8 @@ pub(super) fn lrem(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(change(move |draft| {
         let list = list(draft, 0)?;
         let equal = from(&list, end).filter(|(_, _, item)| *item == value).take(count);
-        let edits: Vec<Edit> = equal.map(|(_, name, _)| gone(name)).collect();
+        let visited = |(_, name, _)| draft.budget.visit(1).map(|()| gone(name));
+        let edits: Vec<Edit> = equal.map(visited).collect::<Result<_, _>>()?;
         let removed = edits.len();
         edit(draft, 0, edits, ReliesOn::Named.if_found(removed, count))?;
         Ok(Reply::Integer(removed as i64))
@@ -267,6 +274,7 @@ pub(super) fn ltrim(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(change(move |draft| {
         let list = list(draft, 0)?;
         let stays = within(list.len(), start, stop);
+        draft.budget.visit(list.len() - stays.len())?;
         let names =
             |from: usize, count: usize| list.iter_from(from).take(count).map(|(name, _)| gone(name.clone()));
         let edits = names(0, stays.start).chain(names(stays.end, list.len() - stays.end)).collect();

@@ -76,8 +76,8 @@ impl Clock {
     /// Reads the time that a command names. It may have passed.
     pub(super) fn point(self, command: &str, time: &[u8]) -> Result<Point, Reply> {
         let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
-        let ms = integer(time)?.checked_mul(factor).filter(|ms| ms.unsigned_abs() < TIME_MS_MAX);
-        let ms = ms.ok_or_else(|| bad_time(command))?;
+        let ms = integer(time)?.checked_mul(factor).ok_or_else(|| bad_time(command))?;
+        check_range(command, ms.unsigned_abs())?;
         Ok(Point { ms, from_now: matches!(self, Clock::Ex | Clock::Px) })
     }
 
@@ -86,7 +86,8 @@ impl Clock {
         let time = integer(time)?;
         let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
         let ms = u64::try_from(time).ok().and_then(|time| time.checked_mul(factor));
-        let ms = ms.filter(|ms| (1..TIME_MS_MAX).contains(ms)).ok_or_else(|| bad_time(command))?;
+        let ms = ms.filter(|&ms| ms > 0).ok_or_else(|| bad_time(command))?;
+        check_range(command, ms)?;
         Ok(match self {
             Clock::Ex | Clock::Px => Expiry::After(ms),
             Clock::ExAt | Clock::PxAt => Expiry::At(ms),
@@ -116,6 +117,17 @@ pub(super) fn time_ms(command: &str, time: &[u8], factor: u64) -> Result<u64, Re
     let Some(time) = time else { return Err(Reply::err("value is not an integer or out of range")) };
     let ms = u64::try_from(time).ok().and_then(|time| time.checked_mul(factor));
     ms.filter(|&ms| ms < TIME_MS_MAX).ok_or_else(|| bad_time(command))
+}
+
+/// Refuses a time that is too far away. Redis refuses only those that overflow 64 bits.
+fn check_range(command: &str, ms: u64) -> Result<(), Reply> {
+    match ms {
+        ..TIME_MS_MAX => Ok(()),
+        _ if ms > i64::MAX as u64 - TIME_MS_MAX => Err(bad_time(command)),
+        _ => Err(Reply::Unsupported(format!(
+            "invalid expire time in '{command}' command: at most 2,200 years"
+        ))),
+    }
 }
 
 /// Returns the error for a time that is out of range.

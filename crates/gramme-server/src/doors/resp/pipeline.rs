@@ -10,9 +10,10 @@ use crate::mailbox::Door;
 use crate::metrics::Op;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::join_all;
-use gramme_core::limits::UNREAD_PAUSE_BYTES;
+use gramme_core::limits::{UNREAD_CLIENT_BYTES_MAX, UNREAD_PAUSE_BYTES};
 use gramme_wire::Outgoing;
 use gramme_wire::resp::{Parser, Replies};
+use std::cell::Cell;
 use std::time::Instant;
 
 /// Whether the buffer may hold another whole command.
@@ -160,7 +161,21 @@ impl Batch {
             }
             (Some(first), _) => {
                 let all: Vec<(Command, Began)> = std::iter::once(first).chain(commands).collect();
-                let answers = join_all(all.iter().map(|(command, _)| command.run(shard))).await;
+                // The replies are all in memory together. The client must learn what became of a write.
+                let replied = Cell::new(0);
+                let run = async |command: &Command| {
+                    let answer = command.run(shard).await;
+                    let together = replied.get() + answer.size();
+                    if together > UNREAD_CLIENT_BYTES_MAX && !command.writes() {
+                        return Reply::err(format_args!(
+                            "the replies of this pipeline would have more than {} MiB at once: send fewer large reads together",
+                            UNREAD_CLIENT_BYTES_MAX >> 20
+                        ));
+                    }
+                    replied.set(together);
+                    answer
+                };
+                let answers = join_all(all.iter().map(|(command, _)| run(command))).await;
                 for ((command, began), answer) in all.iter().zip(answers) {
                     reply(shard, session, out, command.op(), began, &answer);
                 }

@@ -1,9 +1,11 @@
 //! The answer to a command, before it is encoded.
 
 use super::numbers::double_text;
+use crate::keys::Exceeded;
 use crate::metrics;
 use bytes::Bytes;
 use gramme_core::Outcome;
+use gramme_core::limits::REPLY_ELEMENT_BYTES;
 use gramme_wire::resp::{Replies, Version};
 use gramme_wire::{Failure, Reason};
 
@@ -39,6 +41,8 @@ pub(super) enum Reply {
     Counted(metrics::RequestResult, Box<Reply>),
     /// An error, whose text begins with its code.
     Error(String),
+    /// An error with the code `ERR` for a limit or a missing feature that Redis does not have. It aborts a script.
+    Unsupported(String),
     /// The cluster could not carry out the command.
     Failed(Box<Failure>),
 }
@@ -57,6 +61,27 @@ impl Reply {
     /// Returns an array of values.
     pub(super) fn values(values: impl IntoIterator<Item = Bytes>) -> Reply {
         Reply::Array(values.into_iter().map(Reply::Value).collect())
+    }
+
+    /// Returns the bytes that the reply counts for against the limits of replies.
+    pub(super) fn size(&self) -> usize {
+        let content = match self {
+            Reply::Value(value) => value.len(),
+            Reply::Status(text)
+            | Reply::Text(text)
+            | Reply::Verbatim(text)
+            | Reply::Error(text)
+            | Reply::Unsupported(text) => text.len(),
+            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) | Reply::Several(items) => {
+                items.iter().map(Reply::size).sum()
+            }
+            Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => {
+                pairs.iter().map(|(name, value)| name.size() + value.size()).sum()
+            }
+            Reply::Counted(_, reply) => reply.size(),
+            _ => 0,
+        };
+        REPLY_ELEMENT_BYTES + content
     }
 
     /// Encodes the answer and appends it to the replies.
@@ -106,6 +131,7 @@ impl Reply {
             }
             Reply::Several(answers) => answers.iter().for_each(|answer| answer.write(replies)),
             Reply::Error(text) => replies.error(text),
+            Reply::Unsupported(why) => replies.error(&format!("ERR {why}")),
             Reply::Failed(failure) => replies.error(&failed_text(failure)),
         }
     }
@@ -114,7 +140,7 @@ impl Reply {
         match self {
             Reply::Counted(label, _) => *label,
             Reply::Null | Reply::NoArray => metrics::RequestResult::NotFound,
-            Reply::Error(_) => metrics::RequestResult::Refused,
+            Reply::Error(_) | Reply::Unsupported(_) => metrics::RequestResult::Refused,
             Reply::Failed(failure) => match failure.outcome {
                 Outcome::NotApplied if !failure.reason.retryable() => metrics::RequestResult::Refused,
                 Outcome::NotApplied => metrics::RequestResult::NotApplied,
@@ -122,6 +148,12 @@ impl Reply {
             },
             _ => metrics::RequestResult::Ok,
         }
+    }
+}
+
+impl From<Exceeded> for Reply {
+    fn from(limit: Exceeded) -> Reply {
+        Reply::Unsupported(limit.to_string())
     }
 }
 

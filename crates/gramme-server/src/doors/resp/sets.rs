@@ -1,14 +1,14 @@
 //! The commands of sets: members without an order under one key. A member stays if somebody has added it, and nobody who had seen
 //! that has removed it.
 
-use super::collections::{change, in_common, look, most, random, remove, scan, some_of, unchanged};
+use super::collections::joins::{Names, count_common, difference, intersection, union};
+use super::collections::{change, look, most, random, remove, scan, some_of, unchanged};
 use super::command::Action;
 use super::numbers::integer;
 use super::reply::Reply;
-use crate::keys::{Draft, ReliesOn};
+use crate::keys::{Budget, Draft, ReliesOn};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 fn members(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
@@ -40,7 +40,11 @@ pub(super) fn srem(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `SMEMBERS key`.
 pub(super) fn smembers(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|draft| Ok(Reply::values(members(draft, 0)?.names().cloned()))))
+    Ok(look(|draft| {
+        let members = members(draft, 0)?;
+        draft.budget.visit(members.len())?;
+        Ok(Reply::values(members.names().cloned()))
+    }))
 }
 
 /// `SCARD key`.
@@ -63,7 +67,7 @@ pub(super) fn smismember(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `SSCAN key cursor [MATCH pattern] [COUNT count]`: answers all members at once.
+/// `SSCAN key cursor [MATCH pattern] [COUNT count]`.
 pub(super) fn sscan(args: &[Bytes]) -> Result<Action, Reply> {
     scan(args, Kind::Set)
 }
@@ -79,7 +83,7 @@ pub(super) fn spop(args: &[Bytes]) -> Result<Action, Reply> {
     }
     let count = count.flatten();
     Ok(change(move |draft| {
-        let taken = some_of(&*members(draft, 0)?, count.unwrap_or(1));
+        let taken = some_of(&draft.budget, &*members(draft, 0)?, count.unwrap_or(1))?;
         let list = taken.iter().map(|name| Edit { name: name.clone(), to: To::Gone }).collect::<Vec<_>>();
         if !list.is_empty() {
             let relies = ReliesOn::Named.if_found(taken.len(), count.unwrap_or(1) as usize);
@@ -95,7 +99,9 @@ pub(super) fn srandmember(args: &[Bytes]) -> Result<Action, Reply> {
         return Err(Reply::err("syntax error"));
     }
     let (count, _) = random(args, "")?;
-    Ok(look(move |draft| Ok(one_or_all(some_of(&*members(draft, 0)?, count.unwrap_or(1)), count.is_some()))))
+    Ok(look(move |draft| {
+        Ok(one_or_all(some_of(&draft.budget, &*members(draft, 0)?, count.unwrap_or(1))?, count.is_some()))
+    }))
 }
 
 fn one_or_all(mut taken: Vec<Bytes>, all: bool) -> Reply {
@@ -107,15 +113,15 @@ fn one_or_all(mut taken: Vec<Bytes>, all: bool) -> Reply {
 
 /// `SINTER`, `SUNION` and `SDIFF key [key...]`.
 pub(super) fn sinter(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|draft| Ok(Reply::values(together(draft, 0, both)?))))
+    Ok(joined(intersection))
 }
 
 pub(super) fn sunion(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|draft| Ok(Reply::values(together(draft, 0, either)?))))
+    Ok(joined(union))
 }
 
 pub(super) fn sdiff(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(look(|draft| Ok(Reply::values(together(draft, 0, first_alone)?))))
+    Ok(joined(difference))
 }
 
 /// `SINTERCARD numkeys key [key...] [LIMIT limit]`: answers how many members all sets have.
@@ -124,28 +130,25 @@ pub(super) fn sintercard(args: &[Bytes]) -> Result<Action, Reply> {
     let count = counted.ok_or_else(|| Reply::err("numkeys should be greater than 0"))?;
     let rest = usize::try_from(count).ok().and_then(|count| args.get(2 + count..));
     let most = most(rest.ok_or_else(|| Reply::err("Number of keys can't be greater than number of args"))?)?;
-    Ok(look(move |draft| {
-        let sets = (0..draft.len()).map(|at| members(draft, at)).collect::<Result<_, _>>()?;
-        Ok(in_common(sets, most))
-    }))
+    Ok(look(move |draft| count_common(&draft.budget, &sets(draft, 0)?, most)))
 }
 
 /// `SINTERSTORE`, `SUNIONSTORE` and `SDIFFSTORE destination key [key...]`.
 pub(super) fn sinterstore(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(store(both))
+    Ok(store(intersection))
 }
 
 pub(super) fn sunionstore(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(store(either))
+    Ok(store(union))
 }
 
 pub(super) fn sdiffstore(_: &[Bytes]) -> Result<Action, Reply> {
-    Ok(store(first_alone))
+    Ok(store(difference))
 }
 
-fn store(join: fn(Names, &Elements) -> Names) -> Action {
+fn store(join: Join) -> Action {
     change(move |draft| {
-        let result = together(draft, 1, join)?;
+        let result = join(&draft.budget, &sets(draft, 1)?)?;
         let count = result.len() as i64;
         draft.delete(0);
         if count > 0 {
@@ -155,26 +158,15 @@ fn store(join: fn(Names, &Elements) -> Names) -> Action {
     })
 }
 
-type Names = BTreeSet<Bytes>;
+type Join = fn(&Budget, &[Arc<Elements>]) -> Result<Names, Reply>;
 
-fn together(draft: &Draft<'_>, from: usize, join: fn(Names, &Elements) -> Names) -> Result<Names, Reply> {
-    let first = members(draft, from)?.names().cloned().collect();
-    (from + 1..draft.len()).try_fold(first, |all, at| Ok(join(all, &*members(draft, at)?)))
+/// Returns the sets of the command's keys from a position on.
+fn sets(draft: &Draft<'_>, from: usize) -> Result<Vec<Arc<Elements>>, Reply> {
+    (from..draft.len()).map(|at| members(draft, at)).collect()
 }
 
-fn both(mut one: Names, other: &Elements) -> Names {
-    one.retain(|name| other.contains(name));
-    one
-}
-
-fn either(mut one: Names, other: &Elements) -> Names {
-    one.extend(other.names().cloned());
-    one
-}
-
-fn first_alone(mut one: Names, other: &Elements) -> Names {
-    one.retain(|name| !other.contains(name));
-    one
+fn joined(join: Join) -> Action {
+    look(move |draft| Ok(Reply::values(join(&draft.budget, &sets(draft, 0)?)?)))
 }
 
 /// `SMOVE source destination member`.

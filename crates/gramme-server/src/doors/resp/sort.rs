@@ -12,6 +12,7 @@ use crate::metrics::Op;
 use crate::random;
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind, elements_of};
+use gramme_core::limits::VISIT_BYTES;
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -96,7 +97,20 @@ impl Place {
         Place::Key { before, behind, field: arrow.map(|at| rest.slice(at + 2..)) }
     }
 
-    fn value(&self, draft: &mut Draft<'_>, element: &Bytes) -> Option<Bytes> {
+    /// Returns the value for an element, and charges for finding and comparing it.
+    fn value(&self, draft: &mut Draft<'_>, element: &Bytes) -> Result<Option<Bytes>, Reply> {
+        if let Place::Key { before, behind, field } = self {
+            // The node keeps the name of each key that it must read.
+            let name_bytes =
+                before.len() + element.len() + behind.len() + field.as_ref().map_or(0, Bytes::len);
+            draft.budget.visit(KEY_VISITS + name_bytes / KEY_VISIT_BYTES)?;
+        }
+        let value = self.find(draft, element);
+        draft.budget.visit(value.as_ref().map_or(0, Bytes::len) / VISIT_BYTES)?;
+        Ok(value)
+    }
+
+    fn find(&self, draft: &mut Draft<'_>, element: &Bytes) -> Option<Bytes> {
         match self {
             Place::Here => Some(element.clone()),
             Place::Nowhere => None,
@@ -177,10 +191,14 @@ impl Sorting {
         let is_sorted = |it: &_| matches!(Elements::kind(it), Kind::List | Kind::Set | Kind::Sorted);
         let elements = elements.filter(|it| is_sorted(it)).ok_or_else(|| Reply::Error(WRONG_TYPE.into()))?;
         let part = self.part(elements.len());
+        let results = part.len() * self.gets.len().max(1);
+        draft.budget.check_result(results)?;
+        draft.budget.visit(results)?;
         let found = match &self.by {
             // A pattern that stands for nothing leaves the elements in the order that they have.
             Some(Place::Nowhere) => self.as_they_are(&elements, part),
             by => {
+                draft.budget.visit(elements.len())?;
                 let all = (0..elements.len()).map(|at| element(&elements, at)).collect();
                 self.sorted(draft, all, by.as_ref().unwrap_or(&Place::Here))?.drain(part).collect()
             }
@@ -190,7 +208,9 @@ impl Sorting {
         }
         let mut values = Vec::with_capacity(found.len() * self.gets.len());
         for element in &found {
-            values.extend(self.gets.iter().map(|place| place.value(draft, element)));
+            for place in &self.gets {
+                values.push(place.value(draft, element)?);
+            }
         }
         Ok(values)
     }
@@ -208,8 +228,9 @@ impl Sorting {
     }
 
     fn sorted(&self, draft: &mut Draft<'_>, all: Vec<Bytes>, by: &Place) -> Result<Vec<Bytes>, Reply> {
-        let mut all: Vec<(Option<Bytes>, Bytes)> =
-            all.into_iter().map(|element| (by.value(draft, &element), element)).collect();
+        let weighted = |element| Ok((by.value(draft, &element)?, element));
+        let mut all =
+            all.into_iter().map(weighted).collect::<Result<Vec<(Option<Bytes>, Bytes)>, Reply>>()?;
         let turned = |order: Ordering| if self.descends { order.reverse() } else { order };
         if self.as_text {
             all.sort_by(|(one, _), (other, _)| turned(one.cmp(other)));
@@ -241,3 +262,7 @@ fn score(text: Option<&[u8]>) -> Result<f64, Reply> {
         .map(|number| number + 0.0)
         .map_err(|_| Reply::err("One or more scores can't be converted into double"))
 }
+
+/// The visits that reading another key counts for, and the bytes of its name that count as one more.
+const KEY_VISITS: usize = 12;
+const KEY_VISIT_BYTES: usize = 16;

@@ -88,7 +88,7 @@ impl Adding {
         if adding.sums && rest.len() > 2 {
             return Err(Reply::err("INCR option supports a single increment-element pair"));
         }
-        let pair = |pair: &[Bytes]| Ok((pair[1].clone(), double(&pair[0])?));
+        let pair = |pair: &[Bytes]| Ok::<_, Reply>((pair[1].clone(), double(&pair[0])?));
         adding.list = rest.chunks(2).map(pair).collect::<Result<_, _>>()?;
         Ok(adding)
     }
@@ -205,7 +205,7 @@ fn rank(args: &[Bytes], command: &'static str) -> Result<Action, Reply> {
     }))
 }
 
-/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`: answers all members at once.
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`.
 pub(super) fn zscan(args: &[Bytes]) -> Result<Action, Reply> {
     scan(args, Kind::Sorted)
 }
@@ -215,7 +215,7 @@ pub(super) fn zrandmember(args: &[Bytes]) -> Result<Action, Reply> {
     let (count, with_scores) = random(args, "withscores")?;
     Ok(look(move |draft| {
         let members = members(draft, 0)?;
-        let mut taken = some_of(&members, count.unwrap_or(1));
+        let mut taken = some_of(&draft.budget, &members, count.unwrap_or(1))?;
         if count.is_none() {
             return Ok(taken.pop().map_or(Reply::Null, Reply::Value));
         }
@@ -280,6 +280,7 @@ pub(super) fn pop(
     highest: bool,
 ) -> Result<Vec<Member>, Reply> {
     let members = members(draft, at)?;
+    draft.budget.visit(count.min(members.len()))?;
     let place = |taken| if highest { members.len() - 1 - taken } else { taken };
     let ranked = |taken| members.ranked(place(taken)).map(|(score, name)| (name.clone(), score));
     let taken: Vec<Member> = (0..count.min(members.len())).filter_map(ranked).collect();

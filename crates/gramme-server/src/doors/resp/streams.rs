@@ -8,7 +8,7 @@ use super::numbers::integer;
 use super::reply::Reply;
 use super::session::{unknown_subcommand, wrong_number};
 use super::word;
-use crate::keys::{Draft, ReliesOn};
+use crate::keys::{Budget, Draft, ReliesOn};
 use bytes::Bytes;
 use gramme_core::collection::entries::{self, Id, LAST};
 use gramme_core::collection::{Edit, Elements, Kind, To};
@@ -45,21 +45,30 @@ impl Stream {
     }
 
     /// Returns up to so many entries, from the first id to the last.
-    fn between(&self, first: Id, last: Id, count: usize, is_reversed: bool) -> Vec<Reply> {
+    fn between(
+        &self,
+        budget: &Budget,
+        [first, last]: [Id; 2],
+        count: usize,
+        is_reversed: bool,
+    ) -> Result<Vec<Reply>, Reply> {
         let (low, high) = (self.from(Some(first)), self.from(last.next()));
         let count = high.saturating_sub(low).min(count);
         let place = |at| if is_reversed { high - 1 - at } else { low + at };
-        (0..count).filter_map(|at| self.entry(place(at))).collect()
+        budget.visit(count)?;
+        let gathered = |entry: Reply| budget.gather(entry.size()).map(|()| entry);
+        Ok((0..count).filter_map(|at| self.entry(place(at))).map(gathered).collect::<Result<_, _>>()?)
     }
 
     /// Returns the names of the entries that a command should remove.
-    fn beyond(&self, trim: &Trim) -> Vec<Bytes> {
+    fn beyond(&self, budget: &Budget, trim: &Trim) -> Result<Vec<Bytes>, Reply> {
         let end = match trim.keep {
             Keep::Last(count) => self.0.len() - count.min(self.len()),
             Keep::From(id) => self.from(Some(id)),
         };
-        let names = (self.start()..end).take(trim.most).filter_map(|at| self.0.at(at));
-        names.map(|(name, _)| name).collect()
+        let positions = (self.start()..end).take(trim.most);
+        budget.visit(positions.len())?;
+        Ok(positions.filter_map(|at| self.0.at(at)).map(|(name, _)| name).collect())
     }
 
     /// Removes entries. If the last one is among them, the stream keeps its id.
@@ -139,7 +148,8 @@ pub(super) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
         draft.edit_members(0, Kind::Stream, added, ReliesOn::All).map_err(unchanged)?;
         if let Some(trim) = &trim {
             let stream = stream(draft, 0)?;
-            stream.remove(draft, stream.beyond(trim))?;
+            let gone = stream.beyond(&draft.budget, trim)?;
+            stream.remove(draft, gone)?;
         }
         Ok(Reply::Text(id.to_string()))
     }))
@@ -152,7 +162,7 @@ pub(super) fn xtrim(args: &[Bytes]) -> Result<Action, Reply> {
         trim.ok_or_else(|| Reply::err("syntax error, XTRIM must be called with a trimming strategy"))?;
     Ok(change(move |draft| {
         let stream = stream(draft, 0)?;
-        let gone = stream.beyond(&trim);
+        let gone = stream.beyond(&draft.budget, &trim)?;
         let count = gone.len() as i64;
         stream.remove(draft, gone)?;
         Ok(Reply::Integer(count))
@@ -206,7 +216,12 @@ fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Resul
         let stream = stream(draft, 0)?;
         Ok(match most {
             Some(0) if draft.is_there(0) => Reply::NoArray,
-            _ => Reply::Array(stream.between(first, last, most.unwrap_or(usize::MAX), is_reversed)),
+            _ => Reply::Array(stream.between(
+                &draft.budget,
+                [first, last],
+                most.unwrap_or(usize::MAX),
+                is_reversed,
+            )?),
         })
     }))
 }
@@ -224,7 +239,10 @@ pub(super) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
             let stream = stream(draft, at)?;
             let from = after.borrow().clone()?.unwrap_or_else(|| entries::last_id(&stream.0));
             *after.borrow_mut() = Ok(Some(from));
-            let list = from.next().map(|first| stream.between(first, Id::MAX, most, false));
+            let list = from
+                .next()
+                .map(|first| stream.between(&draft.budget, [first, Id::MAX], most, false))
+                .transpose()?;
             if let Some(list) = list.filter(|list| !list.is_empty()) {
                 found.push((Reply::Value(key.clone()), Reply::Array(list)));
             }
@@ -241,7 +259,9 @@ pub(super) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
 pub(super) fn xinfo(args: &[Bytes]) -> Result<Action, Reply> {
     match (&*word(&args[1]), args.len()) {
         ("stream", 3) => {}
-        ("stream", 4..) => return Err(Reply::err("the option FULL is not supported: use XRANGE")),
+        ("stream", 4..) => {
+            return Err(Reply::Unsupported("the option FULL is not supported: use XRANGE".into()));
+        }
         ("stream", _) => return Err(wrong_number("xinfo|stream")),
         _ => return Err(unknown_subcommand("XINFO", &args[1])),
     }

@@ -229,7 +229,12 @@ pub(super) fn setrange(args: &[Bytes]) -> Result<Action, Reply> {
             return Reply::Integer(held.len() as i64);
         }
         if end > VALUE_BYTES_MAX {
-            return Reply::err("string exceeds maximum allowed size (proto-max-bulk-len)");
+            let why = "string exceeds maximum allowed size (proto-max-bulk-len)";
+            return if end > REDIS_STRING_BYTES_MAX {
+                Reply::err(why)
+            } else {
+                Reply::Unsupported(why.into())
+            };
         }
         let mut whole = BytesMut::from(held);
         whole.resize(whole.len().max(end), 0);
@@ -309,3 +314,6 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 }
+
+/// The longest string that Redis takes.
+const REDIS_STRING_BYTES_MAX: usize = 512 << 20;

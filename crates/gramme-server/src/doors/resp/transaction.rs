@@ -6,7 +6,7 @@ use super::command::{Command, KeyCommand, failed};
 use super::reply::Reply;
 use super::session::{Dispatched, Session, help};
 use super::table::{self, Entry, ReplyFuture};
-use crate::keys::{Current, Found, KeyClient, Refusal, TOGETHER, commit};
+use crate::keys::{Budget, Current, Exceeded, Found, KeyClient, Refusal, TOGETHER, Turn, commit};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::Key;
@@ -195,7 +195,9 @@ pub(super) fn exec<'a>(session: &'a mut Session, shard: &'a ShardHandle, _: &'a 
         if watched.iter().any(|(key, seen)| found.get(key).is_none_or(|got| seen.has_become(Seen::of(got)))) {
             return Reply::NoArray;
         }
-        let mut run = Run { shard, found, waiting: Vec::new(), answers: Vec::new(), has_written: false };
+        let replied = queue.commands.len() * RESERVED_BYTES;
+        let mut run =
+            Run { shard, found, waiting: Vec::new(), answers: Vec::new(), replied, has_written: false };
         match run.all(session, queue.commands).await {
             Ok(()) => Reply::Array(run.answers),
             Err(refusal) => {
@@ -216,6 +218,8 @@ struct Run<'c> {
     /// Commands over keys that will run together.
     waiting: Vec<Command>,
     answers: Vec<Reply>,
+    /// The size of the answers, and what is reserved for the commands that have none yet.
+    replied: usize,
     has_written: bool,
 }
 
@@ -223,10 +227,10 @@ impl Run<'_> {
     /// Runs the commands in order. Commands over keys that follow each other run together, and all others run one by
     /// one.
     async fn all(&mut self, session: &mut Session, commands: Vec<Vec<Bytes>>) -> Result<(), Refusal> {
-        for (at, args) in commands.iter().enumerate() {
-            if at % AT_A_STRETCH == AT_A_STRETCH - 1 {
-                tokio::task::yield_now().await;
-            }
+        let max = Budget::new(&self.shard.service, 0).reply_bytes_max();
+        let mut turn = Turn::begin();
+        for args in &commands {
+            turn.step().await;
             let dispatched = match session.open_database(self.shard, args).await {
                 Some(refusal) => Dispatched::Answered(refusal),
                 None => session.dispatch(self.shard, args),
@@ -240,7 +244,7 @@ impl Run<'_> {
             };
             self.as_one(session).await?;
             let writes = table::find(&args[0]).is_some_and(Entry::writes);
-            self.answers.push(match dispatched {
+            let mut answer = match dispatched {
                 Dispatched::Data(command) => {
                     self.has_written |= writes;
                     command.keys().filter(|_| writes).for_each(|key| _ = self.found.remove(key));
@@ -252,9 +256,19 @@ impl Run<'_> {
                     session.execute(self.shard, entry, args).await
                 }
                 Dispatched::Answered(answer) => answer,
-            });
+            };
+            // The client must learn what became of a write.
+            if !writes && answer.size() > RESERVED_BYTES && self.replied + answer.size() > max {
+                answer = Exceeded::ReplyBytes(max).into();
+            }
+            self.add_answer(answer);
         }
         self.as_one(session).await
+    }
+
+    fn add_answer(&mut self, answer: Reply) {
+        self.replied = self.replied - RESERVED_BYTES + answer.size();
+        self.answers.push(answer);
     }
 
     /// Runs the commands in `waiting` together. If that fails and the transaction has written nothing yet, the whole
@@ -268,24 +282,25 @@ impl Run<'_> {
         let client = session.scope.client(self.shard, false);
         let found = self.found.clone();
         let is_watched = |key: &Key| self.found.contains_key(key);
-        match commit(&client, &commands, found, &is_watched).await {
+        let replied = self.replied - commands.len() * RESERVED_BYTES;
+        match commit(&client, &commands, found, &is_watched, replied).await {
             Ok((answers, changed)) => {
-                self.answers.extend(answers.into_iter().map(|it| it.unwrap_or_else(failed)));
+                answers.into_iter().for_each(|answer| self.add_answer(answer.unwrap_or_else(failed)));
                 self.has_written |= !changed.is_empty();
                 changed.iter().for_each(|key| _ = self.found.remove(key));
             }
             Err(refusal) if !self.has_written => return Err(refusal),
             Err(Refusal::Changed) => {
                 let changed = Failure::not_applied(Reason::Unexpected);
-                self.answers.extend(commands.iter().map(|_| Reply::Failed(Box::new(changed.clone()))));
+                commands.iter().for_each(|_| self.add_answer(Reply::Failed(Box::new(changed.clone()))));
             }
             Err(Refusal::Failed(failure)) => {
-                self.answers.extend(commands.iter().map(|_| Reply::Failed(failure.clone())));
+                commands.iter().for_each(|_| self.add_answer(Reply::Failed(failure.clone())));
             }
         }
         Ok(())
     }
 }
 
-/// How many commands are read before other tasks on this thread get their turn.
-const AT_A_STRETCH: usize = 1024;
+/// The room that each command has in the reply of EXEC, however large the answers before it are: enough for an error.
+const RESERVED_BYTES: usize = 256;

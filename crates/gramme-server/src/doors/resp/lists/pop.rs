@@ -49,6 +49,7 @@ pub(in crate::doors::resp) fn pop_first(
     for at in keys {
         let list = list(draft, at)?;
         if !list.is_empty() {
+            draft.budget.visit(count.min(list.len()))?;
             let (names, items): (Vec<Bytes>, Vec<Bytes>) =
                 from(&list, end).take(count).map(|(_, name, item)| (name, item)).unzip();
             edit(

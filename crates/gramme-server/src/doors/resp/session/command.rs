@@ -17,6 +17,9 @@ pub(in crate::doors::resp) fn command(args: &[Bytes]) -> Reply {
         "count" if named.is_empty() => Reply::Integer(table::all().len() as i64),
         "list" => list(named),
         "getkeys" if !named.is_empty() => keys(named),
+        known @ ("info" | "docs") if named.len() > NAMES_MAX => {
+            Reply::err(format_args!("COMMAND {} takes at most {NAMES_MAX} names", known.to_ascii_uppercase()))
+        }
         "info" if named.is_empty() => {
             Reply::Array(table::all().iter().map(|entry| entry.described()).collect())
         }
@@ -74,3 +77,6 @@ fn keys(args: &[Bytes]) -> Reply {
         },
     }
 }
+
+/// How many commands a client may ask about at once: far more than there are.
+const NAMES_MAX: usize = 10_000;

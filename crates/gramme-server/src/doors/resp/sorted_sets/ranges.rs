@@ -6,7 +6,7 @@ use crate::doors::resp::command::Action;
 use crate::doors::resp::numbers::integer;
 use crate::doors::resp::reply::Reply;
 use crate::doors::resp::word;
-use crate::keys::ReliesOn;
+use crate::keys::{Budget, ReliesOn};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind};
 
@@ -130,7 +130,7 @@ impl Range {
         Ok((Range { is_reversed, limit, ..Range::new(by, low, high)? }, with_scores))
     }
 
-    fn find(&self, members: &Elements) -> Vec<Member> {
+    fn find(&self, budget: &Budget, members: &Elements) -> Result<Vec<Member>, Reply> {
         let (mut low, mut high) = self.ends(members);
         if self.by == By::Rank && self.is_reversed {
             // These ranks count from the last member.
@@ -140,7 +140,8 @@ impl Range {
         let left = (high - low).saturating_sub(skipped);
         let taken = skipped..skipped + count.unwrap_or(left).min(left);
         let place = |at: usize| if self.is_reversed { high - 1 - at } else { low + at };
-        taken.filter_map(|at| self.member(members, place(at))).collect()
+        budget.visit(taken.len())?;
+        Ok(taken.filter_map(|at| self.member(members, place(at))).collect())
     }
 
     fn member(&self, members: &Elements, at: usize) -> Option<Member> {
@@ -155,7 +156,7 @@ impl Range {
 
 fn find(args: &[Bytes], by: Option<By>, is_reversed: Option<bool>) -> Result<Action, Reply> {
     let (range, with_scores) = Range::read(&args[2..], by, is_reversed, true)?;
-    Ok(look(move |draft| Ok(told(range.find(&*members(draft, 0)?), with_scores))))
+    Ok(look(move |draft| Ok(told(range.find(&draft.budget, &*members(draft, 0)?)?, with_scores))))
 }
 
 /// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`.
@@ -192,7 +193,7 @@ pub(in crate::doors::resp) fn zrevrangebylex(args: &[Bytes]) -> Result<Action, R
 pub(in crate::doors::resp) fn zrangestore(args: &[Bytes]) -> Result<Action, Reply> {
     let (range, _) = Range::read(&args[3..], None, None, false)?;
     Ok(change(move |draft| {
-        let found = range.find(&*members(draft, 1)?);
+        let found = range.find(&draft.budget, &*members(draft, 1)?)?;
         store(draft, found)
     }))
 }
@@ -229,7 +230,7 @@ pub(in crate::doors::resp) fn zlexcount(args: &[Bytes]) -> Result<Action, Reply>
 fn remove(args: &[Bytes], by: By) -> Result<Action, Reply> {
     let range = Range::new(by, &args[2], &args[3])?;
     Ok(change(move |draft| {
-        let found = range.find(&*members(draft, 0)?);
+        let found = range.find(&draft.budget, &*members(draft, 0)?)?;
         take(draft, 0, &found, ReliesOn::All)?;
         Ok(Reply::Integer(found.len() as i64))
     }))

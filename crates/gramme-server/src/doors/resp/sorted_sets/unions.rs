@@ -2,12 +2,13 @@
 
 use super::ranges::store;
 use super::{Member, look, told};
-use crate::doors::resp::collections::{change, in_common, most, unchanged};
+use crate::doors::resp::collections::joins::{charge_intersection, charge_union, count_common, difference};
+use crate::doors::resp::collections::{change, most, unchanged};
 use crate::doors::resp::command::Action;
 use crate::doors::resp::numbers::{double, integer};
 use crate::doors::resp::reply::Reply;
 use crate::doors::resp::word;
-use crate::keys::Draft;
+use crate::keys::{Budget, Draft};
 use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind, Unchanged};
 use std::collections::BTreeMap;
@@ -102,23 +103,27 @@ impl Joining {
     }
 
     /// Returns the members in the order of their scores.
-    fn run(&self, mut sources: Vec<Source>) -> Vec<Member> {
-        sources.iter_mut().zip(&self.weights).for_each(|(source, weight)| source.1 = *weight);
+    fn run(&self, budget: &Budget, sets: &[Arc<Elements>]) -> Result<Vec<Member>, Reply> {
+        let weighted = |(set, weight): (&Arc<Elements>, &f64)| Source(set.clone(), *weight);
+        let mut sources: Vec<Source> = sets.iter().zip(&self.weights).map(weighted).collect();
         if self.join != Join::FirstAlone {
             // Sums of fractions depend on the order, and Redis begins with the smallest.
             sources.sort_by_key(|source| source.0.len());
         }
-        let Some((first, others)) = sources.split_first() else { return Vec::new() };
+        let Some((first, others)) = sources.split_first() else { return Ok(Vec::new()) };
         let mut found: Vec<Member> = match self.join {
             Join::Union => {
+                charge_union(budget, sets)?;
                 let mut all: BTreeMap<Bytes, f64> = first.members().collect();
                 for (name, score) in others.iter().flat_map(Source::members) {
                     let joined = all.get(&name).map_or(score, |before| self.aggregate.of(*before, score));
                     all.insert(name, joined);
+                    budget.check_result(all.len())?;
                 }
                 all.into_iter().collect()
             }
             Join::Both => {
+                charge_intersection(budget, sets)?;
                 let joined = |(name, score): Member| {
                     let all = others.iter().try_fold(score, |score, other| {
                         other.score(&name).map(|more| self.aggregate.of(score, more))
@@ -128,12 +133,12 @@ impl Joining {
                 first.members().filter_map(joined).collect()
             }
             Join::FirstAlone => {
-                let is_alone = |(name, _): &Member| others.iter().all(|other| !other.0.contains(name));
-                first.members().filter(is_alone).collect()
+                let scored = |name: Bytes| first.score(&name).map(|score| (name, number(score)));
+                difference(budget, sets)?.into_iter().filter_map(scored).collect()
             }
         };
         found.sort_by(|(name, score), (other, than)| score.total_cmp(than).then_with(|| name.cmp(other)));
-        found
+        Ok(found)
     }
 }
 
@@ -147,13 +152,13 @@ fn behind_keys<'a>(args: &'a [Bytes], command: &str) -> Result<&'a [Bytes], Repl
     rest.ok_or_else(|| Reply::err("syntax error"))
 }
 
-fn sources(draft: &Draft<'_>, from: usize) -> Result<Vec<Source>, Reply> {
+fn sources(draft: &Draft<'_>, from: usize) -> Result<Vec<Arc<Elements>>, Reply> {
     let source = |at| {
         let held = draft.members(at, Kind::Sorted).or_else(|why| match why {
             Unchanged::WrongKind => draft.members(at, Kind::Set),
             other => Err(other),
         });
-        held.map(|held| Source(held, 1.0)).map_err(unchanged)
+        held.map_err(unchanged)
     };
     (from..draft.len()).map(source).collect()
 }
@@ -165,7 +170,7 @@ fn tell(args: &[Bytes], command: &str, join: Join) -> Result<Action, Reply> {
         // Redis looks at the types of the keys before the options.
         let sources = sources(draft, 0)?;
         let (joining, with_scores) = joining.as_ref().map_err(Reply::clone)?;
-        Ok(told(joining.run(sources), *with_scores))
+        Ok(told(joining.run(&draft.budget, &sources)?, *with_scores))
     }))
 }
 
@@ -190,7 +195,8 @@ fn keep(args: &[Bytes], command: &str, join: Join) -> Result<Action, Reply> {
     Ok(change(move |draft| {
         let sources = sources(draft, 1)?;
         let (joining, _) = joining.as_ref().map_err(Reply::clone)?;
-        store(draft, joining.run(sources))
+        let found = joining.run(&draft.budget, &sources)?;
+        store(draft, found)
     }))
 }
 
@@ -214,6 +220,6 @@ pub(in crate::doors::resp) fn zintercard(args: &[Bytes]) -> Result<Action, Reply
     let most = most(behind_keys(&args[1..], "zintercard")?);
     Ok(look(move |draft| {
         let sources = sources(draft, 0)?;
-        Ok(in_common(sources.into_iter().map(|source| source.0).collect(), most.clone()?))
+        count_common(&draft.budget, &sources, most.clone()?)
     }))
 }
