@@ -25,6 +25,8 @@ mod ring;
 mod scripts;
 mod sentinels;
 mod silent;
+#[path = "../../../gramme/tests/all/skip.rs"]
+mod skip;
 mod sort;
 mod sorted_sets;
 mod standing;

@@ -1,6 +1,7 @@
 //! TLS for clients, at the same ports as plain connections.
 
 use crate::cluster::{Cluster, ONE, Shape, until};
+use crate::skip::skip;
 use crate::tls::{authority, shape, write_files};
 use crate::wire::{Answer, Redis, http_over};
 use rcgen::{CertifiedIssuer, KeyPair};
@@ -100,8 +101,7 @@ fn own_address() -> Option<IpAddr> {
 #[test]
 fn health_checks_from_another_machine_need_no_tls_and_everything_else_does() {
     let Some(own) = own_address() else {
-        println!("skipped: this machine has no address but its loopback one");
-        return;
+        return skip("this machine has no address but its loopback one");
     };
     let ours = authority();
     let mut shape = one();
