@@ -44,6 +44,17 @@ fn pages_of_other_sites_change_nothing() {
     }
     let read = cluster.ask(0, "GET", "/v1/kv/default/hits", &[("sec-fetch-site", "cross-site")], b"");
     assert_eq!(read.is(200).text(), "3", "a link may lead here");
+
+    // Over plain HTTP a browser sends only `Origin`. The tests' client asks for the host `test`.
+    let add =
+        |headers: &[(&str, &str)]| cluster.ask(0, "POST", "/v1/kv/default/hits?add=1", headers, b"").status;
+    for origin in ["http://other.example", "http://test.other.example", "null"] {
+        assert_eq!(add(&[("origin", origin)]), 403, "{origin}");
+    }
+    assert_eq!(add(&[("origin", "http://test:7400")]), 200);
+    for through_a_proxy in [("x-forwarded-host", "proxy.example"), ("gramme-retry", "0")] {
+        assert_eq!(add(&[("origin", "http://proxy.example"), through_a_proxy]), 200);
+    }
 }
 
 /// The answer was 409 with all values, however often a client asked.

@@ -1,5 +1,7 @@
 //! Users of a cluster: known at every node, changed while it serves, and gone at once.
 
+mod permissions;
+
 use crate::cluster::{Cluster, ONE, Shape, THREE, until};
 use crate::wire::{Answer, Redis};
 use serde_json::{Value, json};

@@ -16,6 +16,7 @@ use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use gramme_core::Key;
 use gramme_core::gossip::user::Right;
 use std::sync::Arc;
 
@@ -36,12 +37,33 @@ pub(super) fn admit<B>(service: &Service, request: &axum::http::Request<B>) -> R
 /// Refuses a change that a page of another site has a browser send. Browsers ask nobody before they send a form, so without
 /// this any page could delete a bucket of a cluster that needs no token.
 fn refuse_other_sites<B>(request: &axum::http::Request<B>) -> Result<(), Problem> {
-    let site = request.headers().get("sec-fetch-site").map(|site| site.as_bytes());
-    if request.method().is_safe() || site != Some(b"cross-site") {
+    if request.method().is_safe() || !is_cross_site(request.headers()) {
         return Ok(());
     }
     let detail = "a page of another site has your browser send this: send changes from a program, or from a page of the same site";
     Err(Problem::refused(StatusCode::FORBIDDEN, "forbidden", detail))
+}
+
+/// Whether a page of another site has sent a request. Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback addresses;
+/// elsewhere `Origin` must name the host that the browser has asked. A proxy may have replaced that host, so `Gramme-` headers
+/// count as proof too: a browser sends them to another site only after a CORS preflight, which no node grants.
+fn is_cross_site(headers: &HeaderMap) -> bool {
+    if let Some(site) = headers.get("sec-fetch-site") {
+        return site == "cross-site";
+    }
+    let host_in =
+        |name: &str| Some(Uri::try_from(headers.get(name)?.as_bytes()).ok()?.host()?.to_ascii_lowercase());
+    let is_own = |origin: String| {
+        ["host", "x-forwarded-host"].into_iter().filter_map(host_in).any(|host| host == origin)
+    };
+    headers.contains_key(header::ORIGIN)
+        && !host_in("origin").is_some_and(is_own)
+        && !headers.keys().any(|name| name.as_str().starts_with("gramme-"))
+}
+
+/// Whether the client of a request may read a key.
+pub(super) fn may_read(service: &Service, headers: &HeaderMap, key: &Key) -> bool {
+    who(service, headers).is_some_and(|who| who.may_with(Right::Read, key.bucket(), key.key()))
 }
 
 /// Returns who sends a request with these headers; `None` if the headers hold no valid token.
@@ -92,9 +114,17 @@ fn permit(service: &Service, who: &Who, method: &Method, uri: &Uri) -> Result<()
         Needs::Nothing | Needs::User => return Ok(()),
         Needs::All(right) if who.may(right) => return Ok(()),
         Needs::All(right) => (right, None),
-        Needs::Keys(right) => {
+        Needs::Keys(right) | Needs::ReadAnd(right) => {
             let (bucket, prefix) = routes::keys_in(uri)?;
-            if who.may_with(right, &bucket, &prefix) {
+            let read = matches!(route.needs, Needs::ReadAnd(_)).then_some(Right::Read);
+            match [right].into_iter().chain(read).find(|&right| !who.may_with(right, &bucket, &prefix)) {
+                Some(missing) => (missing, Some(bucket)),
+                None => return Ok(()),
+            }
+        }
+        Needs::InBucket(right) => {
+            let (bucket, _) = routes::keys_in(uri)?;
+            if who.may_something_in(&bucket) {
                 return Ok(());
             }
             (right, Some(bucket))

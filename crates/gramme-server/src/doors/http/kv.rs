@@ -1,6 +1,6 @@
 //! Answers `/v1/kv/{bucket}/{key}`: reads, writes and deletes a key, or adds to the number under it.
 
-use super::admit::admit;
+use super::admit::{admit, may_read};
 use super::attributes;
 use super::conditions::{Conditions, Looks};
 use super::exact::{self, ExactSibling};
@@ -92,8 +92,11 @@ pub(super) async fn delete(
     let write = Write::of(&service, &parts)?;
     let mut context = write.context.clone();
     if context.is_none() && write.conditions.is_empty() && !service.requires_context(&write.key).await? {
-        let got = read(&service, &write.key, write.consistency, None, write.explain).await?;
+        let mut got = read(&service, &write.key, write.consistency, None, write.explain).await?;
         if got.is_nothing_to_delete(write.request) {
+            if !may_read(&service, &parts.headers, &write.key) {
+                hide_checksums(&mut got.context);
+            }
             return Ok(show(&service, &write.key, got, Form::Plain, &parts.headers));
         }
         context = Some(got.context);
@@ -142,6 +145,8 @@ pub(super) struct Write {
     retry: bool,
     buffered: Option<bool>,
     conditions: Conditions,
+    /// Whether the write has conditions, and its client may not read the key.
+    is_write_only: bool,
     explain: bool,
 }
 
@@ -151,13 +156,15 @@ impl Write {
     }
 
     pub(super) fn about(service: &Service, parts: &Parts, key: Key) -> Result<Write, Problem> {
+        let conditions = Conditions::of_write(&parts.headers)?;
         Ok(Write {
             consistency: input::consistency(service, &parts.headers)?,
             context: input::context(service, &parts.headers, "gramme-context", &key)?,
             request: input::request_id(&parts.headers)?,
             retry: input::flag(&parts.headers, "gramme-retry")?,
             buffered: input::buffered(&parts.headers)?,
-            conditions: Conditions::of_write(&parts.headers)?,
+            is_write_only: !conditions.is_empty() && !may_read(service, &parts.headers, &key),
+            conditions,
             explain: input::flag(&parts.headers, "gramme-explain")?,
             key,
         })
@@ -250,13 +257,24 @@ async fn look_and_send(
 async fn unexpected(service: &Service, write: &Write, problem: Problem) -> Response<Body> {
     let mut response = problem.into_response();
     // If the key cannot be read, the answer has no ETag and no context.
-    let Ok(got) = read(service, &write.key, write.consistency, None, false).await else { return response };
+    let Ok(mut got) = read(service, &write.key, write.consistency, None, false).await else {
+        return response;
+    };
+    if write.is_write_only {
+        hide_checksums(&mut got.context);
+    }
     if got.record.view(got.mode, got.now_ms) != View::Missing {
         let headers = response.headers_mut();
         output::put(headers, "etag", &output::etag(&got.record));
         output::put(headers, "gramme-context", &output::token(service, &got.context, &write.key));
     }
     response
+}
+
+/// Removes the checksums of the values from a context, since a short value can be guessed from its checksum. The context still
+/// replaces the same values.
+fn hide_checksums(context: &mut Context) {
+    context.requests.clear();
 }
 
 fn written(service: &Service, write: &Write, done: &Done) -> Response<Body> {

@@ -31,6 +31,10 @@ pub(super) enum Needs {
     All(Right),
     /// This right on the key, the bucket or the beginning of keys that the URI names.
     Keys(Right),
+    /// The same, and `read` too, since the response reveals the value.
+    ReadAnd(Right),
+    /// Any right on some keys of the bucket that the URI names. A refusal suggests this one.
+    InBucket(Right),
 }
 
 /// What the audit log says of an order.
@@ -61,7 +65,7 @@ pub(super) fn at(path: &str) -> &'static [&'static Route] {
     PATHS.at(path).map_or(&[], |found| found.value)
 }
 
-use Needs::{All, Keys, Nothing, User};
+use Needs::{All, InBucket, Keys, Nothing, ReadAnd, User};
 use Right::{Admin, Metrics, Read, Write};
 
 #[rustfmt::skip]
@@ -76,24 +80,24 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::GET, "/v1/kv/{bucket}", Keys(Read), None, || get(list::list)),
     row(Method::PUT, "/v1/kv/{bucket}", Keys(Write), None, || put(kv::put)),
     row(Method::DELETE, "/v1/kv/{bucket}", Keys(Write), None, || delete(kv::delete)),
-    row(Method::POST, "/v1/kv/{bucket}", Keys(Write), None, || post(kv::add)),
+    row(Method::POST, "/v1/kv/{bucket}", ReadAnd(Write), None, || post(kv::add)),
     row(Method::PATCH, "/v1/kv/{bucket}", Keys(Write), None, || patch(fields::patch)),
     row(Method::GET, "/v1/kv/{bucket}/", Keys(Read), None, || get(kv::get)),
     row(Method::PUT, "/v1/kv/{bucket}/", Keys(Write), None, || put(kv::put)),
     row(Method::DELETE, "/v1/kv/{bucket}/", Keys(Write), None, || delete(kv::delete)),
-    row(Method::POST, "/v1/kv/{bucket}/", Keys(Write), None, || post(kv::add)),
+    row(Method::POST, "/v1/kv/{bucket}/", ReadAnd(Write), None, || post(kv::add)),
     row(Method::PATCH, "/v1/kv/{bucket}/", Keys(Write), None, || patch(fields::patch)),
     row(Method::GET, "/v1/kv/{bucket}/{*key}", Keys(Read), None, || get(kv::get)),
     row(Method::PUT, "/v1/kv/{bucket}/{*key}", Keys(Write), None, || put(kv::put)),
     row(Method::DELETE, "/v1/kv/{bucket}/{*key}", Keys(Write), None, || delete(kv::delete)),
-    row(Method::POST, "/v1/kv/{bucket}/{*key}", Keys(Write), None, || post(kv::add)),
+    row(Method::POST, "/v1/kv/{bucket}/{*key}", ReadAnd(Write), None, || post(kv::add)),
     row(Method::PATCH, "/v1/kv/{bucket}/{*key}", Keys(Write), None, || patch(fields::patch)),
     row(Method::GET, "/v1/ring/{bucket}", Keys(Read), None, || get(cluster::ring)),
     row(Method::GET, "/v1/ring/{bucket}/{*key}", Keys(Read), None, || get(cluster::ring)),
 
     row(Method::GET, "/v1/kv", All(Read), None, || get(buckets::names)),
     row(Method::GET, "/v1/buckets", All(Read), None, || get(buckets::all)),
-    row(Method::GET, "/v1/buckets/{bucket}", Keys(Read), None, || get(buckets::get)),
+    row(Method::GET, "/v1/buckets/{bucket}", InBucket(Read), None, || get(buckets::get)),
     row(Method::PUT, "/v1/buckets/{bucket}", All(Admin), Some(Order::Body), || put(buckets::put)),
     row(Method::POST, "/v1/buckets/{bucket}/remove", All(Admin), Some(Order::Path), || post(buckets::remove)),
 

@@ -3,13 +3,15 @@
 
 use super::routes::{Needs, ROUTES, Route};
 use crate::doors::tests::{http, node, without};
-use gramme_core::gossip::user::Right::Admin;
+use gramme_core::gossip::user::Right::{Admin, Read};
 
-/// Returns a user who lacks just the right of a route.
-fn lesser(route: &Route) -> Option<&'static str> {
+/// Returns the users who each lack just one right of a route.
+fn lesser(route: &Route) -> Vec<&'static str> {
     match route.needs {
-        Needs::Nothing | Needs::User => None,
-        Needs::All(right) | Needs::Keys(right) => Some(without(right)),
+        Needs::Nothing | Needs::User => Vec::new(),
+        Needs::All(right) | Needs::Keys(right) => vec![without(right)],
+        Needs::ReadAnd(right) => vec![without(right), without(Read)],
+        Needs::InBucket(_) => vec!["shopkeeper"],
     }
 }
 
@@ -30,13 +32,13 @@ fn every_route_is_closed_to_those_who_lack_its_right() {
         for wrong in ["wrong-horse", "no-reader.wrong", "nobody.wrong"] {
             assert_eq!(ask(Some(wrong)), 401, "{what}");
         }
-        if let Some(user) = lesser(route) {
+        for user in lesser(route) {
             assert_eq!(ask(Some(&node.tokens[user])), 403, "{what} by {user}");
         }
         for user in node
             .tokens
             .keys()
-            .filter(|user| **user != "shopkeeper" && route.order.is_none() && lesser(route) != Some(**user))
+            .filter(|user| **user != "shopkeeper" && route.order.is_none() && !lesser(route).contains(user))
         {
             let is_enough = route.needs != Needs::All(Admin);
             assert_eq!(ask(Some(&node.tokens[user])) != 403, is_enough, "{what} by {user}");

@@ -1,0 +1,81 @@
+//! Permissions hold for commands that wait, and for users who may only write.
+
+use super::{add, ask, knows};
+use crate::cluster::{Cluster, ONE, THREE};
+use crate::wire::Redis;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Value, json};
+
+#[test]
+fn a_waiting_client_that_has_lost_its_permission_gets_nothing_and_the_next_one_does() {
+    let cluster = Cluster::start(&THREE);
+    cluster.wait_met(&[0, 1, 2]);
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let [removed, demoted] =
+        ["removed", "demoted"].map(|name| add(&cluster, &admin, name, &["read", "write"]));
+    knows(&cluster, 1, &demoted, "/v1/kv/default/k", 404);
+    let connect = |node: usize, token: &str| {
+        let mut redis = Redis::connect(cluster.resp(node));
+        assert_eq!(redis.ask(&format!("AUTH {token}")), "+OK");
+        redis
+    };
+    let (mut observer, mut blocked) = (connect(1, &admin), 0);
+    let clients = [
+        (&removed, "BLPOP jobs 0", "-NOAUTH"),
+        (&demoted, "BLPOP jobs 0", "-NOPERM"),
+        (&removed, "XREAD BLOCK 0 STREAMS events $", "-NOAUTH"),
+        (&admin, "BLPOP jobs 0", "[jobs later]"),
+    ];
+    let clients = clients.map(|(token, command, reply)| {
+        let mut redis = connect(1, token);
+        redis.send(format!("{command}\r\n").as_bytes());
+        blocked += 1;
+        while !observer.ask("INFO clients").contains(&format!("blocked_clients:{blocked}")) {}
+        (redis, reply)
+    });
+
+    ask(&cluster, 0, &admin, "POST", "/v1/users/removed/remove", &Value::Null).is(200);
+    ask(&cluster, 0, &admin, "POST", "/v1/users/demoted", &json!({ "revoke": ["read"] })).is(200);
+    knows(&cluster, 1, &removed, "/v1/kv/default/k", 401);
+    knows(&cluster, 1, &demoted, "/v1/kv/default/k", 403);
+    let mut producer = connect(0, &admin);
+    producer.ask("RPUSH jobs later");
+    producer.ask("XADD events 1-1 f later");
+    for (mut redis, expected) in clients {
+        let reply = redis.hear();
+        assert!(reply.starts_with(expected), "{reply}, not {expected}");
+    }
+}
+
+#[test]
+fn a_user_who_may_only_write_learns_neither_a_number_nor_its_checksum() {
+    let cluster = Cluster::start(&ONE);
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let sensor = add(&cluster, &admin, "sensor", &["write:default"]);
+    ask(&cluster, 0, &admin, "PUT", "/v1/kv/default/pin", &json!(4711)).is(204);
+    let refused = ask(&cluster, 0, &sensor, "POST", "/v1/kv/default/pin?add=0", &Value::Null).problem(403);
+    assert!(refused.starts_with("sensor lacks the right read:default"), "{refused}");
+
+    let checksum = gramme_core::record::checksum(&gramme_core::Content::Value("4711".into())).to_le_bytes();
+    let has_checksum = |token: &str| {
+        let headers = [("authorization", &*format!("Bearer {token}")), ("if-none-match", "*")];
+        let refused = cluster.ask(0, "PUT", "/v1/kv/default/pin", &headers, b"0").is(412);
+        let context = URL_SAFE_NO_PAD.decode(refused.header("gramme-context")).unwrap();
+        context.windows(checksum.len()).any(|bytes| bytes == checksum)
+    };
+    assert_eq!((has_checksum(&admin), has_checksum(&sensor)), (true, false));
+}
+
+/// The clients read a key before they write it only if its bucket keeps siblings, so they must be able to find that out.
+#[test]
+fn a_user_with_permissions_on_a_prefix_may_read_the_settings_of_that_bucket() {
+    let cluster = Cluster::start(&ONE);
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let shop = add(&cluster, &admin, "shop", &["read:carts/shop-", "write:carts/shop-"]);
+    assert_eq!(
+        ask(&cluster, 0, &shop, "GET", "/v1/buckets/carts", &Value::Null).is(200).json()["mode"],
+        "siblings"
+    );
+    ask(&cluster, 0, &shop, "GET", "/v1/buckets/flags", &Value::Null).problem(403);
+}
