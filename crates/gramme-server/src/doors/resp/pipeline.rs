@@ -72,11 +72,11 @@ pub(super) async fn take_commands(
         match dispatched {
             Dispatched::Data(command) if command.patience().is_some() => {
                 batch.finish(shard, session, out).await;
-                let began = Began::new(args, started);
+                let began = Began::new(args.clone(), started);
                 let (answer, deliveries) = command.run_waiting(shard).await;
                 session.deliveries.extend(deliveries);
                 if matches!(answer, Reply::Null | Reply::NoArray) {
-                    session.waiting = Some(Waiting::begin(shard, command, began, answer));
+                    session.waiting = Some(Waiting::begin(shard, command, args, began, answer));
                     return Taken::Some;
                 }
                 reply(shard, session, out, command.op(), &began, &answer);

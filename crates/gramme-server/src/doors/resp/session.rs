@@ -140,10 +140,18 @@ impl Session {
         }
     }
 
-    /// Runs the command for which the client waits again, and answers if it has found something.
+    /// Runs the command for which the client waits again, and answers if it has found something, or if the client has lost
+    /// the permission meanwhile.
     pub(super) async fn try_again(&mut self, shard: &ShardHandle, out: &mut Outgoing) {
         let Some(mut waiting) = self.waiting.take() else { return };
-        match waiting.again(shard).await {
+        let outcome = match self.permitted(&shard.service, &waiting.args) {
+            Ok(_) => waiting.again(shard).await,
+            Err(refusal) => {
+                waiting.wake_next();
+                Some((refusal, Vec::new()))
+            }
+        };
+        match outcome {
             Some((answer, deliveries)) => {
                 self.deliveries.extend(deliveries);
                 pipeline::reply(shard, self, out, waiting.command.op(), &waiting.began, &answer);
@@ -157,18 +165,23 @@ impl Session {
         self.queue.as_ref().map_or(0, Queue::bytes)
     }
 
-    /// Checks a command: is it known, is the number of its arguments right, and is the client authenticated? Redis
-    /// checks the same. Between MULTI and EXEC the command is queued.
-    pub(super) fn dispatch(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Dispatched {
-        self.look_again(&shard.service);
-        let entry = table_entry(args).and_then(|entry| match &self.who {
+    /// Looks a command up, and checks it against the permissions that the client has now.
+    fn permitted(&mut self, service: &Service, args: &[Bytes]) -> Result<&'static Entry, Reply> {
+        self.look_again(service);
+        table_entry(args).and_then(|entry| match &self.who {
             None if !entry.needs_no_auth() => Err(Reply::Error("NOAUTH Authentication required.".into())),
             Some(who) if !who.is_admin() => {
                 let address = self.listed.client().address;
-                rights::check(&shard.service, who, self.scope, entry, args, address).map(|()| entry)
+                rights::check(service, who, self.scope, entry, args, address).map(|()| entry)
             }
             _ => Ok(entry),
-        });
+        })
+    }
+
+    /// Checks a command: is it known, is the number of its arguments right, and is the client authenticated? Redis
+    /// checks the same. Between MULTI and EXEC the command is queued.
+    pub(super) fn dispatch(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Dispatched {
+        let entry = self.permitted(&shard.service, args);
         let entry = entry.and_then(|entry| self.refuse_listener(entry).map_or(Ok(entry), Err));
         if let Ok(entry) = entry {
             self.tell(entry);

@@ -6,6 +6,7 @@ use super::command::Command;
 use super::reply::Reply;
 use super::slow::Began;
 use crate::peers::Delivery;
+use bytes::Bytes;
 use futures_util::future::select_all;
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,6 +15,8 @@ use tokio::sync::Notify;
 /// A command whose client waits.
 pub(super) struct Waiting {
     pub(super) command: Command,
+    /// The words of the command, to check its permissions again.
+    pub(super) args: Vec<Bytes>,
     pub(super) began: Began,
     /// The answer if nothing comes.
     nothing: Reply,
@@ -25,13 +28,19 @@ pub(super) struct Waiting {
 
 impl Waiting {
     /// Returns what the client waits for, if the command has found nothing and may wait.
-    pub(super) fn begin(shard: &ShardHandle, command: Command, began: Began, nothing: Reply) -> Waiting {
+    pub(super) fn begin(
+        shard: &ShardHandle,
+        command: Command,
+        args: Vec<Bytes>,
+        began: Began,
+        nothing: Reply,
+    ) -> Waiting {
         let arrivals = &shard.service.redis.arrivals;
         let arrivals = command.keys().map(|key| arrivals.of(shard, key)).collect();
         let patience = command.patience().flatten();
         let end = patience.and_then(|patience| tokio::time::Instant::now().checked_add(patience));
         let blocked = shard.service.redis.blocked.clone();
-        Waiting { command, began, nothing, end, arrivals, _blocked: blocked }
+        Waiting { command, args, began, nothing, end, arrivals, _blocked: blocked }
     }
 
     /// Resolves when the command should run again, or its time is over. The caller may drop this and call it again.
@@ -51,12 +60,16 @@ impl Waiting {
         self.began.at = Instant::now();
         let (answer, deliveries) = self.command.run_waiting(shard).await;
         if answer != self.nothing {
-            // There may be more, for the next in line.
-            self.arrivals.iter().for_each(|changed| changed.notify_one());
+            self.wake_next();
             return Some((answer, deliveries));
         }
         let is_over = self.end.is_some_and(|end| tokio::time::Instant::now() >= end);
         // Redis answers this whatever the command would have found.
         is_over.then_some((Reply::NoArray, Vec::new()))
+    }
+
+    /// Wakes the next client in line, since the keys may have more than this one has taken.
+    pub(super) fn wake_next(&self) {
+        self.arrivals.iter().for_each(|changed| changed.notify_one());
     }
 }
