@@ -91,6 +91,10 @@ pub(crate) async fn commit<C: Command>(
                 return Err(work.refusal(Reason::Invalid(limit.to_string())));
             }
             if let Some(turn) = &mut turn {
+                // Only a few transactions at a time may keep large replies while others run.
+                if draft.budget.replied() > UNREAD_PAUSE_BYTES && work.turn.is_none() {
+                    work.turn = client.shard.service.redis.unread.turn(&client.shard.metrics).await;
+                }
                 turn.step().await;
             }
         }
@@ -103,6 +107,8 @@ pub(crate) async fn commit<C: Command>(
                 };
                 if !stale.is_empty() {
                     drop(alone);
+                    // The command ahead in the queue may be waiting for this turn.
+                    work.turn = None;
                     let whole = written().cloned().chain(stale.clone()).map(|key| (key, Part::Whole));
                     alone = match part {
                         Some(part) => queues.queue([part].into_iter()).await,

@@ -113,6 +113,11 @@ impl Budget {
         _ = self.gather(0);
     }
 
+    /// Returns the size of the replies of all commands that have ended.
+    pub(crate) fn replied(&self) -> usize {
+        self.replied.get()
+    }
+
     /// Returns the first limit that was exceeded.
     pub(crate) fn exceeded(&self) -> Option<Exceeded> {
         self.exceeded.get()
