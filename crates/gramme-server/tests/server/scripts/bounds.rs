@@ -39,6 +39,7 @@ fn commands_that_would_be_too_large_are_refused_and_the_connection_goes_on() {
     {
         refuses(join, vec!["set"; 5000], "would visit more than");
     }
+    refuses(&["CONFIG", "GET"], vec![&large[..60_000]; 2], "bytes together");
     let script = "redis.call('del', 'string') return redis.pcall('srandmember', 'set', -1000000)";
     refuses(&["EVAL", script, "0"], vec![], "changed nothing: in SRANDMEMBER");
 

@@ -15,6 +15,8 @@ host.find_pattern = find
 local SHORT = 256
 -- No table in the heap has more elements. A longer distance comes from a sparse table or a negative position.
 local SHIFT_MAX = 2 ^ 20
+-- The distance between two smaller positions fits in 32 bits.
+local POSITION_MAX = 2 ^ 30
 
 -- A pattern can take exponential time.
 for _, name in pairs({ "match", "gmatch", "gfind", "gsub" }) do
@@ -137,6 +139,16 @@ function table.remove(list, position)
     check_shift("remove", list, position)
   end
   return remove(list, position)
+end
+
+-- Lua counts the results in a C int, which a huge range overflows.
+local unpack = unpack
+function _G.unpack(list, from, to)
+  local first, last = tonumber(from) or 1, tonumber(to) or 0
+  if not (first > -POSITION_MAX and first < POSITION_MAX and last > -POSITION_MAX and last < POSITION_MAX) then
+    error("too many results to unpack", 2)
+  end
+  return unpack(list, from, to)
 end
 
 local function integer(name, place, value)

@@ -6,6 +6,7 @@
 use super::convert::Conversion;
 use super::watchdog::{self, Abort};
 use crate::doors::resp::reply::Reply;
+use crate::doors::resp::session::server::REDIS_VERSION;
 use bytes::Bytes;
 use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use mlua::{Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value};
@@ -110,6 +111,10 @@ impl Engine {
 /// Returns the functions that the two Lua files use. Scripts never see this table.
 fn host_functions(lua: &Lua) -> mlua::Result<Table> {
     let host = lua.create_table()?;
+    let version_number =
+        REDIS_VERSION.split('.').fold(0, |number, part| number << 8 | part.parse().unwrap_or(0_u32));
+    host.set("version", REDIS_VERSION)?;
+    host.set("version_number", version_number)?;
     host.set("check", lua.create_function(|lua, ()| watchdog::check(lua))?)?;
     host.set("abort", lua.create_function(|_, why| Err::<(), _>(Abort::Unsupported(why).raise()))?)?;
     host.set("out_of_memory", lua.create_function(|_, ()| Err::<(), _>(Abort::Memory.raise()))?)?;

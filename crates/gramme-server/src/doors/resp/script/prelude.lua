@@ -130,6 +130,7 @@ local redis = {
   set_repl = ignore,
   replicate_commands = function() return true end,
   breakpoint = function() return false end,
+  REDIS_VERSION = host.version, REDIS_VERSION_NUM = host.version_number,
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_ALL = 3, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_NONE = 0,
 }

@@ -12,7 +12,9 @@ use crate::memory::status_bytes;
 use crate::service::Service;
 use crate::tally::RedisTally;
 use bytes::Bytes;
-use gramme_core::limits::{DATABASES, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX};
+use gramme_core::limits::{
+    DATABASES, PATTERN_BYTES_MAX, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
+};
 use gramme_storage::Engine;
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -21,6 +23,14 @@ use std::sync::Arc;
 pub(in crate::doors::resp) fn config(service: &Service, args: &[Bytes]) -> Reply {
     match (&*word(&args[1]), &args[2..]) {
         ("get", []) => wrong_number("config|get"),
+        // A parsed pattern takes many times the memory of its text.
+        ("get", patterns)
+            if patterns.iter().map(Bytes::len).sum::<usize>().max(patterns.len()) > PATTERN_BYTES_MAX =>
+        {
+            Reply::err(format_args!(
+                "the patterns have more than {PATTERN_BYTES_MAX} bytes together: send fewer"
+            ))
+        }
         ("get", patterns) => {
             let read = |pattern: &Bytes| Pattern::read(word(pattern).as_bytes());
             let patterns = match patterns.iter().map(read).collect::<Result<Vec<Pattern>, Reply>>() {
@@ -205,7 +215,7 @@ pub(in crate::doors::resp) fn time(service: &Service) -> Reply {
 /// The unit of the times in `/proc`, whatever the kernel counts in.
 const TICKS_PER_S: f64 = 100.0;
 /// The release of Redis that this door imitates, for clients that check it.
-pub(super) const REDIS_VERSION: &str = "7.2.5";
+pub(in crate::doors::resp) const REDIS_VERSION: &str = "7.2.5";
 /// The parameters that tools ask for, with the values that describe this node best.
 const PARAMETERS: [(&str, &str); 5] = [
     ("save", ""),

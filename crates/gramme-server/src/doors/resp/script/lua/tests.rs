@@ -61,6 +61,8 @@ fn an_error_that_redis_has_too_can_be_caught() {
         "error('no')",
         "local n = nothing",
         "string.rep()",
+        "unpack({}, 0, 2^31 - 1)",
+        "unpack({}, -2^31, 2^31 - 1)",
         "math.random(2, 1)",
         "table.concat({{}})",
         "local function f() return 1 + f() end f()",
@@ -136,6 +138,12 @@ fn typed_tables_become_typed_replies() {
     assert_eq!(eval("return {double = 3.5}"), Ok(Reply::Double(3.5)));
     assert_eq!(eval("return {map = {a = 1}}"), Ok(Reply::Map(vec![(text("a"), Reply::Integer(1))])));
     assert_eq!(eval("return {set = {a = true}}"), Ok(Reply::Set(vec![text("a")])));
+}
+
+#[test]
+fn scripts_see_the_version_of_redis() {
+    let version = eval("return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}");
+    assert_eq!(version, Ok(Reply::Array(vec![text("7.2.5"), Reply::Integer(0x07_02_05)])));
 }
 
 #[test]
