@@ -108,17 +108,18 @@ pub(super) const ROWS: &[Entry] = &[
     row("hexists", 3, READ_FAST, (ONE, READS), ("hash", "2.0.0", "Determines whether a field exists."), (Exact, SORTED), Keys(hashes::hexists)),
     row("hstrlen", 3, READ_FAST, (ONE, READS), ("hash", "3.2.0", "Returns the length of a field's value."), (Exact, SORTED), Keys(hashes::hstrlen)),
     row("hrandfield", -2, READ, (ONE, READS), ("hash", "6.2.0", "Returns random fields of a hash."), (Exact, SORTED), Keys(hashes::hrandfield)),
-    row("hscan", -3, READ, (ONE, READS), ("hash", "2.8.0", "Goes through the fields of a hash."), (Exact, SORTED), Keys(hashes::hscan)),
     row("smembers", 2, READ, (ONE, READS), ("set", "1.0.0", "Returns all members of a set."), (Exact, SORTED), Keys(sets::smembers)),
     row("scard", 2, READ_FAST, (ONE, READS), ("set", "1.0.0", "Returns the number of members."), (Exact, SORTED), Keys(sets::scard)),
     row("sismember", 3, READ_FAST, (ONE, READS), ("set", "1.0.0", "Determines whether a set has a member."), (Exact, SORTED), Keys(sets::sismember)),
     row("smismember", -3, READ_FAST, (ONE, READS), ("set", "6.2.0", "Determines which members a set has."), (Exact, SORTED), Keys(sets::smismember)),
-    row("sscan", -3, READ, (ONE, READS), ("set", "2.8.0", "Goes through the members of a set."), (Exact, SORTED), Keys(sets::sscan)),
     row("srandmember", -2, READ, (ONE, READS), ("set", "1.0.0", "Returns random members of a set."), (Exact, SORTED), Keys(sets::srandmember)),
     row("sintercard", -3, READ_COUNTED, (COUNTED, READS), ("set", "7.0.0", "Counts the members that all sets have."), (Exact, SORTED), Keys(sets::sintercard)),
     row("sinter", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members that all sets have."), (Exact, SORTED), Keys(sets::sinter)),
     row("sunion", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members of all sets."), (Exact, SORTED), Keys(sets::sunion)),
     row("sdiff", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members that only the first set has."), (Exact, SORTED), Keys(sets::sdiff)),
+    row("hscan", -3, READ, (ONE, READS), ("hash", "2.8.0", "Goes through the fields of a hash."), (Exact, SCANS), Keys(hashes::hscan)),
+    row("sscan", -3, READ, (ONE, READS), ("set", "2.8.0", "Goes through the members of a set."), (Exact, SCANS), Keys(sets::sscan)),
+    row("zscan", -3, READ, (ONE, READS), ("sorted-set", "2.8.0", "Goes through the members of a sorted set."), (Exact, SCANS), Keys(sorted_sets::zscan)),
     row("hsetnx", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets a field that does not exist."), (OneHome, ""), Keys(hashes::hsetnx)),
     row("hincrby", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Adds to the number in a field."), (OneHome, ""), Keys(hashes::hincrby)),
     row("hincrbyfloat", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.6.0", "Adds to the number in a field, which may have a fraction."), (OneHome, ""), Keys(hashes::hincrbyfloat)),
@@ -144,7 +145,6 @@ pub(super) const ROWS: &[Entry] = &[
     row("zrangebylex", -4, READ, (ONE, READS), ("sorted-set", "2.8.9", "Returns the members in a range of names."), (Exact, ""), Keys(ranges::zrangebylex)),
     row("zrevrangebylex", -4, READ, (ONE, READS), ("sorted-set", "2.8.9", "Returns the members in a range of names, from the last."), (Exact, ""), Keys(ranges::zrevrangebylex)),
     row("zrandmember", -2, READ, (ONE, READS), ("sorted-set", "6.2.0", "Returns random members of a sorted set."), (Exact, ""), Keys(sorted_sets::zrandmember)),
-    row("zscan", -3, READ, (ONE, READS), ("sorted-set", "2.8.0", "Goes through the members of a sorted set."), (Exact, ""), Keys(sorted_sets::zscan)),
     row("zunion", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members of all sorted sets."), (Exact, ""), Keys(unions::zunion)),
     row("zinter", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members that all sorted sets have."), (Exact, ""), Keys(unions::zinter)),
     row("zdiff", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members that only the first sorted set has."), (Exact, ""), Keys(unions::zdiff)),
@@ -242,7 +242,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("evalsha_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a Lua script that the node remembers and that only reads."),
         (BestEffort, RUNS), Run::Script),
     row("script", -2, &["noscript"], (NONE, FREE), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
-        (ThisNode, "LOAD, EXISTS, FLUSH and KILL. Each node remembers scripts for itself; clients send a script again if a node does not know it."),
+        (ThisNode, "LOAD, EXISTS, FLUSH and KILL. Each node remembers scripts for itself; clients send a script again if a node does not know it. FLUSH needs the permission to write the whole database."),
         Session(script::script)),
 
     row("ping", -1, &["fast"], (NONE, FREE), ("connection", "1.0.0", "Returns the server's liveliness response."),
@@ -354,11 +354,12 @@ const MOVES: &str =
     "Not atomic: concurrent clients can double or lose an item, also on a healthy cluster; see Lists.";
 const MOVES_MEMBER: &str =
     "Not atomic: concurrent clients can double or lose a member, also on a healthy cluster.";
+const SCANS: &str = "Any node can go on from a cursor; see Scans of collections.";
 const SORTED: &str = "Elements come in the order of their bytes.";
 const CHOOSES: &str = "Changes of different members on both sides of a network partition all stay. With NX, XX, GT, LT or INCR one home decides. Without them the count is no claim: racing clients can each get 1.";
 const SUMS: &str = "Whole numbers that clients add on two sides of a cut all count.";
 const APPENDS: &str = "The number in the id of `*` begins at random; see Streams.";
-const TRIMS: &str = "With `~` it removes as many as without.";
+const TRIMS: &str = "With `~` it removes as many as without, up to LIMIT or 10,000 entries.";
 const STORES: &str = "Each key for itself: not atomic.";
 const SCRIPTS: &[&str] = &["write", "denyoom", "noscript", "movablekeys"];
 const SCRIPTS_THAT_READ: &[&str] = &["readonly", "noscript", "movablekeys"];
