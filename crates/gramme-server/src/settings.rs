@@ -97,6 +97,16 @@ pub enum EngineKind {
     Memory,
 }
 
+impl EngineKind {
+    /// The lowest memory limit, in MiB, under which a node works with this engine.
+    pub(crate) fn memory_mb_min(self) -> u32 {
+        match self {
+            EngineKind::Fjall => 96,
+            EngineKind::Log | EngineKind::Memory => 16,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// A line for people.

@@ -42,6 +42,13 @@ impl Budget {
                 percent(SETTING_PERCENT_MAX)
             }
         };
+        let needed_mb = settings.engine.memory_mb_min();
+        if limit_bytes < u64::from(needed_mb) * MIB {
+            warnings.push(format!(
+                "{source} leaves a memory limit of only {}, and this node needs {needed_mb} MiB to be safe: give it more memory",
+                bytes(limit_bytes)
+            ));
+        }
         let cache_bytes = match settings.cache_mb.map(|mb| u64::from(mb) * MIB) {
             None => CACHE_BYTES_DEFAULT.min(limit_bytes / 8),
             Some(wanted) if wanted <= limit_bytes / 2 => wanted,
@@ -106,12 +113,14 @@ impl Budget {
 fn usable_bytes(allowance: &Allowance, nodes: u32, shards: usize) -> (u64, &'static str) {
     let share = |bytes: u64| bytes / u64::from(nodes.max(1));
     let overhead = PROCESS_BYTES + SHARD_BYTES * shards as u64;
-    let without = |overhead: u64| move |bytes: u64| bytes - overhead.min(bytes / 2);
+    let without_overhead = |bytes: u64| bytes - overhead.min(bytes / 2);
+    let reserved = RESERVED_BYTES + SHARD_RESERVED_BYTES * shards as u64;
+    let without = |reserved: u64| move |bytes: u64| bytes.saturating_sub(reserved).max(bytes / 8);
     let limits = [
-        (allowance.machine.map(share).map(without(overhead)), "the machine's memory"),
-        (allowance.cgroup.map(share).map(without(overhead)), "the cgroup's limit"),
-        (allowance.data.map(without(overhead)), "ulimit -d"),
-        (allowance.address_space.map(without(overhead + MAPPED_BYTES)), "ulimit -v"),
+        (allowance.machine.map(share).map(without_overhead), "the machine's memory"),
+        (allowance.cgroup.map(share).map(without_overhead), "the cgroup's limit"),
+        (allowance.data.map(without(reserved)), "ulimit -d"),
+        (allowance.address_space.map(without(reserved + MAPPED_BYTES)), "ulimit -v"),
     ];
     let known = limits.into_iter().filter_map(|(bytes, source)| Some((bytes?, source)));
     known.min().unwrap_or((UNKNOWN_BYTES, "the default for an unknown machine"))
@@ -125,6 +134,10 @@ const CEILING_PERCENT: u64 = 92;
 /// What a process takes beside its heap: the stacks of its threads, and the allocator's own tables and half-used pages.
 const PROCESS_BYTES: u64 = 48 * MIB;
 const SHARD_BYTES: u64 = 8 * MIB;
+/// The same for `ulimit`, which also counts what is reserved and not yet touched: whole stacks, and a page of up to 4 MiB
+/// for each size class that a thread uses.
+const RESERVED_BYTES: u64 = 80 * MIB;
+const SHARD_RESERVED_BYTES: u64 = 24 * MIB;
 /// The address space of the program's code and libraries.
 const MAPPED_BYTES: u64 = 96 * MIB;
 /// The usable memory if the system tells of no limit at all: so much that `storage.memory_mb` alone decides.
@@ -158,10 +171,10 @@ mod tests {
         let container = Allowance { cgroup: Some(2048 * MIB), ..MACHINE };
         assert_eq!(limit(&default, MACHINE), (12245, "the machine's memory"));
         assert_eq!(limit(&default, container), (1493, "the cgroup's limit"));
-        assert_eq!(limit(&default, Allowance { data: Some(300 * MIB), ..container }), (182, "ulimit -d"));
+        assert_eq!(limit(&default, Allowance { data: Some(300 * MIB), ..container }), (146, "ulimit -d"));
         assert_eq!(
             limit(&default, Allowance { address_space: Some(500 * MIB), ..container }),
-            (260, "ulimit -v")
+            (225, "ulimit -v")
         );
     }
 
@@ -169,7 +182,7 @@ mod tests {
     fn nodes_on_one_machine_share_its_memory_but_not_their_process_limits() {
         let three = Settings { nodes_on_machine: 3, ..settings(&[]) };
         assert_eq!(limit(&three, Allowance { cgroup: Some(900 * MIB), ..MACHINE }).0, 182);
-        assert_eq!(limit(&three, Allowance { data: Some(300 * MIB), ..MACHINE }).0, 182);
+        assert_eq!(limit(&three, Allowance { data: Some(300 * MIB), ..MACHINE }).0, 146);
     }
 
     #[test]
@@ -185,6 +198,18 @@ mod tests {
             [
                 "storage.memory_mb is 2000, more than the cgroup's limit safely allows: the node uses 850 instead",
                 "storage.cache_mb is 500, more than half of the memory limit of 850 MiB: the node uses 425 instead"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_node_warns_if_the_system_allows_too_little_memory_for_its_engine() {
+        let small = Allowance { data: Some(204 * MIB), ..MACHINE };
+        assert_eq!(Budget::new(&settings(&[]), &small).warnings, [""; 0]);
+        assert_eq!(
+            Budget::new(&settings(&[("storage.engine", "fjall")]), &small).warnings,
+            [
+                "ulimit -d leaves a memory limit of only 75 MiB, and this node needs 96 MiB to be safe: give it more memory"
             ]
         );
     }

@@ -57,7 +57,9 @@ pub const KEYS: &[Key] = &[
             [("fjall", EngineKind::Fjall), ("log", EngineKind::Log), ("memory", EngineKind::Memory)];
         one_of(&mut d.engine, v, &engines)
     }),
-    key("storage.memory_mb", Kind::Number, |d, v| number(&mut d.memory_mb, v, MEMORY_MB_MIN, MEMORY_MB_MAX)),
+    key("storage.memory_mb", Kind::Number, |d, v| {
+        number(&mut d.memory_mb, v, EngineKind::Log.memory_mb_min(), MEMORY_MB_MAX)
+    }),
     key("storage.cache_mb", Kind::Number, |d, v| number(&mut d.cache_mb, v, 1, CACHE_MB_MAX)),
     key("storage.reserve_mb", Kind::Number, |d, v| number(&mut d.reserve_mb, v, 1, RESERVE_MB_MAX)),
     key("storage.hints_mb", Kind::Number, |d, v| number(&mut d.hints_mb, v, 1, HINTS_MB_MAX)),
@@ -236,10 +238,10 @@ impl Draft {
         if self.token.is_some() && self.token_from_file.is_some() {
             problems.push("both security.token and security.token_file are set: keep one of them".into());
         }
-        if self.engine == Some(EngineKind::Fjall) && self.memory_mb.is_some_and(|mb| mb < FJALL_MEMORY_MB_MIN)
-        {
+        let fjall_mb_min = EngineKind::Fjall.memory_mb_min();
+        if self.engine == Some(EngineKind::Fjall) && self.memory_mb.is_some_and(|mb| mb < fjall_mb_min) {
             problems.push(format!(
-                "storage.memory_mb is too low for the memtables of the engine fjall: use {FJALL_MEMORY_MB_MIN} or more"
+                "storage.memory_mb is too low for the memtables of the engine fjall: use {fjall_mb_min} or more"
             ));
         }
         let Some(node_id) = self.node_id else {
@@ -415,8 +417,6 @@ fn check_token(text: &str) -> Result<Token, String> {
     Ok(Token::from(text))
 }
 
-const MEMORY_MB_MIN: u32 = 16;
-const FJALL_MEMORY_MB_MIN: u32 = 96;
 const MEMORY_MB_MAX: u32 = 1 << 24;
 /// The default reserve on the disk: the space that the engine needs to merge new tables into the first level, and some
 /// more.

@@ -101,11 +101,11 @@ fn output_of(cluster: &Local, arguments: &[&str]) -> String {
 
 #[test]
 fn nodes_under_a_memory_ulimit_refuse_writes_keep_their_data_and_recover() {
-    let cluster = Local::start_under_ulimit(3, "memory", 128);
+    let cluster = Local::start_under_ulimit(3, "memory", 140);
     let mut nodes = [0, 1, 2].map(|node| Redis::connect(&cluster, node));
     let value = "x".repeat(200_000);
     let (keys, refusal) = fill(&mut nodes, 4, &value, 1);
-    assert!(keys.len() > 100, "only {} values fit", keys.len());
+    assert!(keys.len() > 50, "only {} values fit", keys.len());
     assert!(refusal.contains("storage.memory_mb") && refusal.ends_with("(outcome=not_applied)"), "{refusal}");
 
     let client = Client::without_asking(&[cluster.url(1)], Options::default()).unwrap();
@@ -135,8 +135,7 @@ fn nodes_under_a_memory_ulimit_refuse_writes_keep_their_data_and_recover() {
 
 #[test]
 fn a_log_whose_index_has_filled_the_memory_starts_again_and_can_be_emptied() {
-    let settings = [("GRAMME_STORAGE__MEMORY_MB", "16"), ("GRAMME_SERVER__SHARDS", "1")];
-    let cluster = Local::start_as(1, "log", &settings.map(|(name, value)| (name.into(), value.into())));
+    let cluster = Local::start_under_ulimit(1, "log", 126);
     let (keys, _) = fill(&mut [Redis::connect(&cluster, 0)], 900, "v", 100);
     assert!(keys.len() > 2000, "only {} keys fit", keys.len());
 
