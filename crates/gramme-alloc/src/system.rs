@@ -1,8 +1,14 @@
 //! What a long-running process asks of the allocators, so that it takes little more from the system than it uses.
 
+/// `mi_option_arena_reserve` in `mimalloc.h`.
+#[cfg(any(test, target_os = "linux"))]
+pub(crate) const ARENA_RESERVE: i32 = 23;
+
 unsafe extern "C" {
-    // `libmimalloc-sys` links this function, but declares it only with a feature that has another dependency.
+    // `libmimalloc-sys` links these functions, but declares them only with a feature that has another dependency.
     safe fn mi_collect(force: bool);
+    #[cfg(target_os = "linux")]
+    safe fn mi_option_set(option: i32, value: std::ffi::c_long);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     safe fn mallopt(parameter: i32, value: i32) -> i32;
 }
@@ -10,6 +16,24 @@ unsafe extern "C" {
 /// Returns free pages to the operating system now. Otherwise mimalloc does so a second later, and only while it is in use.
 pub fn release_free_pages() {
     mi_collect(true);
+}
+
+/// Runs before `main`, since the Rust runtime allocates before it, and the first allocation reserves an arena.
+#[cfg(target_os = "linux")]
+#[used]
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = disable_arenas_under_small_ulimit;
+
+/// Makes mimalloc map each page when it needs it, instead of reserving arenas of 128 MiB or more. That is slower, but arenas
+/// count against `ulimit` whole, and their free parts serve only some sizes.
+#[cfg(target_os = "linux")]
+extern "C" fn disable_arenas_under_small_ulimit() {
+    use rustix::process::{Resource, getrlimit};
+    // The server's `memory/allowance.rs` has the same threshold.
+    let is_small = |resource| getrlimit(resource).current.is_some_and(|bytes| bytes < 2 << 30);
+    if is_small(Resource::Data) || is_small(Resource::As) {
+        mi_option_set(ARENA_RESERVE, 0);
+    }
 }
 
 /// Keeps glibc from reserving 64 MiB of address space for each thread, which would count against `RLIMIT_AS`. Only the C

@@ -66,15 +66,15 @@ pub struct MemoryLimits {
 }
 
 impl MemoryLimits {
-    /// Returns the pressure with `used_bytes` allocated and `resident_bytes` in RAM, which are more if the heap is
-    /// fragmented. A level that was reached `before` lasts until use is clearly below it, so that the node does not flap.
-    pub fn pressure(&self, used_bytes: u64, resident_bytes: u64, before: Pressure) -> Pressure {
+    /// Returns the pressure with `used_bytes` allocated, if the system has room for `capacity_bytes`: fewer as the heap
+    /// fragments. A level that was reached `before` lasts until use is clearly below it, so that the node does not flap.
+    pub fn pressure(&self, used_bytes: u64, capacity_bytes: u64, before: Pressure) -> Pressure {
         let has_reached = |level: Pressure, percent: u64| {
             used_bytes >= self.percent(if before >= level { percent - HYSTERESIS_PERCENT } else { percent })
         };
         if used_bytes >= self.ceiling_bytes {
             Pressure::Exhausted
-        } else if resident_bytes >= self.ceiling_bytes || has_reached(Pressure::Critical, CRITICAL_PERCENT) {
+        } else if used_bytes >= capacity_bytes || has_reached(Pressure::Critical, CRITICAL_PERCENT) {
             Pressure::Critical
         } else if has_reached(Pressure::Full, FULL_PERCENT) {
             Pressure::Full
@@ -125,15 +125,15 @@ mod tests {
         let falling =
             [(1199, Critical), (940, Critical), (939, Full), (880, Full), (879, High), (729, Normal)];
         for (used, expected) in rising.into_iter().chain([(1200, Exhausted)]).chain(falling) {
-            pressure = LIMITS.pressure(used, used, pressure);
+            pressure = LIMITS.pressure(used, u64::MAX, pressure);
             assert_eq!(pressure, expected, "with {used} bytes");
         }
     }
 
     #[test]
     fn fragmented_memory_stops_growth_but_not_deletes() {
-        assert_eq!(LIMITS.pressure(500, 1199, Normal), Normal);
-        assert_eq!(LIMITS.pressure(500, 1200, Normal), Critical);
-        assert_eq!(LIMITS.pressure(500, 1100, Critical), Normal);
+        assert_eq!(LIMITS.pressure(500, 501, Normal), Normal);
+        assert_eq!(LIMITS.pressure(500, 500, Normal), Critical);
+        assert_eq!(LIMITS.pressure(500, 600, Critical), Normal);
     }
 }

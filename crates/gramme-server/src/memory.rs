@@ -31,8 +31,10 @@ pub(crate) struct MemoryGauge {
     pub(crate) budget: Budget,
     /// Without it, the resident memory counts as used.
     heap: Option<Arc<dyn Heap>>,
-    /// By how much the resident memory exceeded the allocated bytes at the last sample.
-    overhead_bytes: AtomicU64,
+    /// The resident memory at the last sample.
+    resident_bytes: AtomicU64,
+    /// The use at which the process would come too close to a limit of the system, by the last sample. Fragmentation lowers it.
+    capacity_bytes: AtomicU64,
     peak_bytes: AtomicU64,
     /// The last pressure, as its position in [`Pressure::ALL`].
     pressure: AtomicU8,
@@ -47,7 +49,8 @@ impl MemoryGauge {
         let gauge = MemoryGauge {
             budget,
             heap,
-            overhead_bytes: AtomicU64::new(0),
+            resident_bytes: AtomicU64::new(0),
+            capacity_bytes: AtomicU64::new(u64::MAX),
             peak_bytes: AtomicU64::new(0),
             pressure: AtomicU8::new(0),
         };
@@ -57,20 +60,17 @@ impl MemoryGauge {
 
     /// Returns the memory as it is now. Takes a few atomic loads and no system call.
     pub(crate) fn read(&self) -> Memory {
-        let overhead = self.overhead_bytes.load(Relaxed);
-        let (used_bytes, resident_bytes) = match &self.heap {
-            Some(heap) => {
-                let allocated = heap.allocated_bytes();
-                (allocated, allocated + overhead)
-            }
-            None => (overhead, overhead),
-        };
+        let used_bytes = self.used_bytes();
         let (limits, before) = (self.budget.limits, Pressure::ALL[usize::from(self.pressure.load(Relaxed))]);
-        let pressure = limits.pressure(used_bytes, resident_bytes, before);
+        let pressure = limits.pressure(used_bytes, self.capacity_bytes.load(Relaxed), before);
         if pressure != before {
             self.pressure.store(pressure as u8, Relaxed);
         }
         Memory { pressure, used_bytes, limits }
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.heap.as_ref().map_or_else(|| self.resident_bytes.load(Relaxed), |heap| heap.allocated_bytes())
     }
 
     /// Returns the highest use that a sample has found.
@@ -83,7 +83,7 @@ impl MemoryGauge {
         let memory = self.read();
         json!({
             "used_bytes": memory.used_bytes,
-            "resident_bytes": allowance::resident_bytes(),
+            "resident_bytes": allowance::footprint().map(|footprint| footprint.resident),
             "limit_bytes": memory.limits.limit_bytes,
             "full_bytes": memory.limits.full_bytes(),
             "limit_source": self.budget.source,
@@ -107,17 +107,25 @@ impl MemoryGauge {
         }
     }
 
-    /// Measures the resident memory and returns it.
+    /// Measures the process, and returns its resident memory.
     fn sample(&self) -> u64 {
-        let mut resident = allowance::resident_bytes().unwrap_or(0);
-        if let Some(heap) = self.heap.as_ref().filter(|_| resident > self.budget.limits.limit_bytes) {
+        let mut footprint = allowance::footprint().unwrap_or_default();
+        let limit_bytes = self.budget.limits.limit_bytes;
+        let is_tight = footprint.resident > limit_bytes || self.budget.headroom_bytes(footprint) == 0;
+        if let Some(heap) = self.heap.as_ref().filter(|_| is_tight) {
             heap.release_free_pages();
-            resident = allowance::resident_bytes().unwrap_or(0);
+            footprint = allowance::footprint().unwrap_or_default();
         }
-        let allocated = self.heap.as_ref().map_or(0, |heap| heap.allocated_bytes());
-        self.overhead_bytes.store(resident.saturating_sub(allocated), Relaxed);
-        self.peak_bytes.fetch_max(self.read().used_bytes, Relaxed);
-        resident
+        self.resident_bytes.store(footprint.resident, Relaxed);
+        let used_bytes = self.used_bytes();
+        // Without headroom, the few bytes that are freed until the next sample make no room.
+        let capacity_bytes = match self.budget.headroom_bytes(footprint) {
+            0 => 0,
+            headroom => used_bytes.saturating_add(headroom),
+        };
+        self.capacity_bytes.store(capacity_bytes, Relaxed);
+        self.peak_bytes.fetch_max(used_bytes, Relaxed);
+        footprint.resident
     }
 }
 

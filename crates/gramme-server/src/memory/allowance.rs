@@ -25,6 +25,11 @@ pub(super) fn read() -> Allowance {
     }
 }
 
+/// Whether a `ulimit` allows so little that `gramme-alloc` reserves no address space ahead.
+pub(super) fn is_small_ulimit(bytes: u64) -> bool {
+    bytes < 2 << 30
+}
+
 #[cfg(target_os = "linux")]
 fn machine_bytes() -> Option<u64> {
     status_bytes(&std::fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
@@ -37,10 +42,24 @@ fn machine_bytes() -> Option<u64> {
     String::from_utf8(output.stdout).ok()?.trim().parse().ok()
 }
 
-/// Returns the memory of this process that is in RAM and that the system cannot drop, as it can the pages of files.
-pub(super) fn resident_bytes() -> Option<u64> {
+/// The size of a process in bytes, in each of the ways in which the system limits it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Footprint {
+    /// What is in RAM and the system cannot drop, as it can the pages of files.
+    pub(super) resident: u64,
+    pub(super) data: u64,
+    pub(super) address_space: u64,
+}
+
+/// Measures this process, if the system says.
+pub(super) fn footprint() -> Option<Footprint> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    status_bytes(&status, "RssAnon:").or_else(|| status_bytes(&status, "VmRSS:"))
+    let figure = |name| status_bytes(&status, name);
+    Some(Footprint {
+        resident: figure("RssAnon:").or_else(|| figure("VmRSS:"))?,
+        data: figure("VmData:").unwrap_or(0),
+        address_space: figure("VmSize:").unwrap_or(0),
+    })
 }
 
 /// Returns a figure of `/proc/self/status` or `/proc/meminfo`, in bytes.

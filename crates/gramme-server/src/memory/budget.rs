@@ -1,13 +1,13 @@
 //! Derives a node's memory limit from its settings and from what the system allows, and sizes caches and buffers to fit.
 
-use super::allowance::Allowance;
+use super::allowance::{Allowance, Footprint, is_small_ulimit};
 use crate::figures::bytes;
 use crate::settings::Settings;
 use gramme_core::limits::{
     ARRIVING_BYTES_MAX, PEER_QUEUE_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESTORE_BYTES_MAX, TURN_BYTES_MAX,
     UNREAD_BYTES_MAX, UNREAD_PAUSE_BYTES, VALUE_BYTES_DEFAULT_MAX,
 };
-use gramme_node::MemoryLimits;
+use gramme_node::{MemoryLimits, Pressure};
 
 /// How a node divides its memory.
 #[derive(Clone, Debug)]
@@ -19,6 +19,8 @@ pub(crate) struct Budget {
     pub(crate) cache_bytes: usize,
     /// The settings that had to be lowered, one sentence each.
     pub(crate) warnings: Vec<String>,
+    /// The size from which the process must not grow, however little of it is in use.
+    footprint_max: Footprint,
     shards: usize,
 }
 
@@ -64,7 +66,16 @@ impl Budget {
         };
         let limits = MemoryLimits { limit_bytes, ceiling_bytes: percent(CEILING_PERCENT) };
         let cache_bytes = usize::try_from(cache_bytes).unwrap_or(usize::MAX);
-        Budget { limits, source, cache_bytes, warnings, shards: settings.shards }
+        let footprint_max = footprint_max(allowance, settings.nodes_on_machine);
+        Budget { limits, source, cache_bytes, warnings, footprint_max, shards: settings.shards }
+    }
+
+    /// Returns by how many bytes a process of this size may still grow.
+    pub(super) fn headroom_bytes(&self, footprint: Footprint) -> u64 {
+        let max = self.footprint_max;
+        let resident = max.resident.saturating_sub(footprint.resident);
+        let address_space = max.address_space.saturating_sub(footprint.address_space);
+        resident.min(address_space).min(max.data.saturating_sub(footprint.data))
     }
 
     /// Returns the size of a kind of buffers: `bytes_max`, or an eighth of the limit if that is less.
@@ -92,9 +103,9 @@ impl Budget {
         self.part(3, UNREAD_BYTES_MAX).max(4 * UNREAD_PAUSE_BYTES)
     }
 
-    /// The bytes of the body of one HTTP request.
-    pub(crate) fn body_bytes(&self) -> usize {
-        self.part(4, RESTORE_BYTES_MAX)
+    /// The bytes of the body of one HTTP request. A full node has no memory to decode a large one.
+    pub(crate) fn body_bytes(&self, pressure: Pressure) -> usize {
+        self.part(if pressure < Pressure::Full { 4 } else { 32 }, RESTORE_BYTES_MAX)
     }
 
     /// The bytes that one shard may queue for one peer.
@@ -126,11 +137,26 @@ fn usable_bytes(allowance: &Allowance, nodes: u32, shards: usize) -> (u64, &'sta
     known.min().unwrap_or((UNKNOWN_BYTES, "the default for an unknown machine"))
 }
 
+/// Returns the limits of the system less a margin. Under a large `ulimit` the allocator reserves address space ahead, so
+/// that its size says nothing.
+fn footprint_max(allowance: &Allowance, nodes: u32) -> Footprint {
+    let within = |limit: Option<u64>| {
+        limit.map_or(u64::MAX, |bytes| (bytes / 100 * CEILING_PERCENT).saturating_sub(MARGIN_BYTES))
+    };
+    let ram = allowance.machine.into_iter().chain(allowance.cgroup).min();
+    Footprint {
+        resident: within(ram.map(|bytes| bytes / u64::from(nodes.max(1)))),
+        data: within(allowance.data.filter(|&bytes| is_small_ulimit(bytes))),
+        address_space: within(allowance.address_space.filter(|&bytes| is_small_ulimit(bytes))),
+    }
+}
+
 const MIB: u64 = 1 << 20;
 /// These are parts of the usable memory. What lies above the limit is for fragmentation, for reads and for tombstones.
 const DEFAULT_PERCENT: u64 = 75;
 const SETTING_PERCENT_MAX: u64 = 85;
 const CEILING_PERCENT: u64 = 92;
+const MARGIN_BYTES: u64 = 8 * MIB;
 /// What a process takes beside its heap: the stacks of its threads, and the allocator's own tables and half-used pages.
 const PROCESS_BYTES: u64 = 48 * MIB;
 const SHARD_BYTES: u64 = 8 * MIB;
@@ -212,6 +238,27 @@ mod tests {
                 "ulimit -d leaves a memory limit of only 75 MiB, and this node needs 96 MiB to be safe: give it more memory"
             ]
         );
+    }
+
+    #[test]
+    fn the_headroom_ends_before_the_nearest_limit_of_the_system() {
+        let headroom = |allowance: Allowance, resident: u64, data: u64| {
+            let footprint = Footprint { resident: resident * MIB, data: data * MIB, address_space: 0 };
+            Budget::new(&settings(&[]), &allowance).headroom_bytes(footprint) / MIB
+        };
+        let both = Allowance { cgroup: Some(1000 * MIB), data: Some(1500 * MIB), ..MACHINE };
+        assert_eq!(
+            [headroom(both, 900, 1000), headroom(both, 950, 1000), headroom(both, 500, 1350)],
+            [12, 0, 22]
+        );
+        let reserves_ahead = Allowance { data: Some(4000 * MIB), ..both };
+        assert_eq!(headroom(reserves_ahead, 900, 3990), 12);
+    }
+
+    #[test]
+    fn a_node_whose_memory_is_full_takes_only_small_bodies() {
+        let budget = Budget::new(&settings(&[("storage.memory_mb", "128")]), &MACHINE);
+        assert_eq!([Pressure::High, Pressure::Full].map(|level| budget.body_bytes(level) >> 20), [32, 4]);
     }
 
     #[test]

@@ -91,7 +91,12 @@ fn fill(nodes: &mut [Redis], key_bytes: usize, value: &str, batch: usize) -> (Ve
 }
 
 fn flush_and_write_again(node: &mut Redis, value: &str) {
-    assert_eq!(node.call(&["FLUSHDB"]), "+OK");
+    // Under so small a limit the tombstones of all keys do not fit at once.
+    eventually("FLUSHDB", || {
+        let reply = node.call(&["FLUSHDB"]);
+        assert!(reply == "+OK" || reply.contains("tombstones of earlier ones"), "{reply}");
+        (reply == "+OK").then_some(())
+    });
     eventually("a write after the deletes", || (node.call(&["SET", "again", value]) == "+OK").then_some(()));
 }
 

@@ -245,7 +245,7 @@ pub(super) async fn body_up_to(
     headers: &HeaderMap,
     mut body: Body,
 ) -> Result<(Bytes, MemoryPermit), Problem> {
-    let affordable = service.memory.budget.body_bytes();
+    let affordable = service.memory.budget.body_bytes(service.memory.read().pressure);
     let refusal = move |bytes: Option<usize>| match bytes {
         Some(bytes) if bytes > bytes_max => too_large(Some(bytes)),
         _ if affordable < bytes_max => unaffordable(affordable),
@@ -317,7 +317,7 @@ fn unaffordable(bytes_max: usize) -> Problem {
         StatusCode::INSUFFICIENT_STORAGE,
         "out_of_memory",
         format!(
-            "the body has more than {bytes_max} bytes, the most that this node's memory limit allows: send less at once, or raise storage.memory_mb"
+            "the body has more than {bytes_max} bytes, the most that this node's memory limit allows now: send less at once, delete keys, or raise storage.memory_mb"
         ),
     )
 }
