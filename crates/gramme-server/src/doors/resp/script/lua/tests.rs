@@ -78,6 +78,11 @@ fn an_error_that_redis_has_too_can_be_caught() {
 }
 
 #[test]
+fn pcall_may_call_itself_until_the_stack_is_full() {
+    assert_eq!(eval("local function f() return pcall(f) end return f()"), Ok(Reply::Integer(1)));
+}
+
+#[test]
 fn running_out_of_memory_aborts_a_script() {
     let many = "local s, t = string.rep('x', 1e6), {} for i = 1, 5000 do t[i] = s end";
     for statement in [
