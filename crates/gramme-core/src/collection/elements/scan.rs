@@ -173,7 +173,7 @@ mod tests {
     fn change(set: &mut Elements, numbers: impl Iterator<Item = usize>, to: &To) {
         for number in numbers {
             let edit = Edit { name: name(number), to: to.clone() };
-            set.edit(&edit, Dot::default(), Stamp::default(), None).unwrap();
+            set.edit(&edit, Dot::default(), Stamp::default(), None).expect("no edit is an addition");
         }
     }
 
