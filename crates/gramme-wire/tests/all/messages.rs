@@ -124,6 +124,9 @@ proptest! {
                 };
                 prop_assert!(is_sound);
             }
+            Ok(Message { body: Body::Reply(PeerReply::Forward { result: Ok(done) }), .. }) => {
+                prop_assert!(done.number.is_none());
+            }
             read => prop_assert!(read.is_err()),
         }
     }
