@@ -366,6 +366,10 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         ("freeze_reply", Body::Reply(PeerReply::Freeze { frozen: true, seen: SeenRow::from_runs([(0, 7)]) })),
         ("ends", Body::Request(PeerRequest::Ends { ends: closed_of([(0xd4, true, (1, 2))]) })),
         ("refused_damaged", Body::Reply(PeerReply::Refused { failure: failure(Reason::Damaged) })),
+        (
+            "refused_out_of_memory",
+            Body::Reply(PeerReply::Refused { failure: failure(Reason::OutOfMemory("full".into())) }),
+        ),
         ("reconcile_digest", Body::Request(PeerRequest::Reconcile(Reconcile::Digest { digest: 0xfeed }))),
         (
             "reconcile_sums",
