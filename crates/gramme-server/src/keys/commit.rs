@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::collection::{Edit, To};
-use gramme_core::limits::{RESP_COMMAND_BYTES_MAX, UNREAD_PAUSE_BYTES};
+use gramme_core::limits::UNREAD_PAUSE_BYTES;
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, Outcome, Sibling};
 use gramme_node::request::Got;
@@ -210,9 +210,10 @@ impl Work<'_, '_> {
                     Err(failure) => _ = self.failed.insert(key.clone(), *failure),
                 }
             }
-            if bytes > RESP_COMMAND_BYTES_MAX && keys.len() > 1 && self.written.is_empty() {
+            let bytes_max = self.client.shard.service.memory.budget.command_bytes();
+            if bytes > bytes_max && keys.len() > 1 && self.written.is_empty() {
                 return Err(refused(Reason::Invalid(format!(
-                    "the values have more than {RESP_COMMAND_BYTES_MAX} bytes together: take fewer keys at once"
+                    "the values have more than {bytes_max} bytes together: take fewer keys at once"
                 ))));
             }
         }

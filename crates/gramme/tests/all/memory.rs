@@ -134,6 +134,8 @@ fn nodes_under_a_memory_ulimit_refuse_writes_keep_their_data_and_recover() {
     for (n, key) in keys.iter().enumerate() {
         assert!(nodes[n % 3].call(&["GET", key]) == value, "{key} was acknowledged");
     }
+    let all: Vec<&str> = keys.iter().map(String::as_str).collect();
+    assert!(nodes[1].call(&[&["MGET"], &all[..]].concat()).starts_with("-ERR"), "a reply must fit too");
     assert_eq!(nodes[2].call(&["EXPIRE", &keys[0], "1000"]), ":1");
     flush_and_write_again(&mut nodes[0], &value);
 }

@@ -15,7 +15,6 @@ use crate::service::Service;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use gramme_core::collection::elements_of;
-use gramme_core::limits::RESP_COMMAND_BYTES_MAX;
 use gramme_core::{PartitionId, Record};
 use gramme_wire::Failure;
 use md5::{Digest, Md5};
@@ -155,12 +154,12 @@ pub(super) async fn keys(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> R
         Err(refusal) => return refusal,
     };
     let service = &shard.service;
-    let bytes = Cell::new(0);
+    let (bytes, bytes_max) = (Cell::new(0), service.memory.budget.command_bytes());
     let partitions = stream::iter(0..service.partitions()).map(async |partition| {
         let mut keys = Vec::new();
         let take = |key: Bytes, _: &Record| {
             // Keeps no more keys once they exceed the limit, since KEYS is refused then.
-            if bytes.get() <= RESP_COMMAND_BYTES_MAX && pattern.matches(&key) {
+            if bytes.get() <= bytes_max && pattern.matches(&key) {
                 bytes.set(bytes.get() + key.len() + KEY_OVERHEAD_BYTES);
                 keys.push(Reply::Value(key));
             }
@@ -174,7 +173,7 @@ pub(super) async fn keys(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> R
             Ok(keys) => found.extend(keys),
             Err(failure) => return Reply::Failed(failure),
         }
-        if bytes.get() > RESP_COMMAND_BYTES_MAX {
+        if bytes.get() > bytes_max {
             return Reply::Unsupported("there are too many keys for one answer: use SCAN".into());
         }
     }

@@ -190,7 +190,7 @@ impl Session {
             (_, Err(answer)) if word(&args[0]) == "exec" => Dispatched::Answered(self.abort(answer)),
             (Some(queue), Err(answer)) => Dispatched::Answered(queue.refuse(answer)),
             (Some(queue), Ok(entry)) if !transaction::is_about_transactions(entry) => {
-                Dispatched::Answered(queue.add(entry, args))
+                Dispatched::Answered(queue.add(entry, args, shard.service.memory.budget.command_bytes()))
             }
             (None, Err(answer)) => Dispatched::Answered(answer),
             (_, Ok(entry)) => self.understand(shard, entry, args),

@@ -66,16 +66,17 @@ impl Queue {
         answer
     }
 
-    /// Queues a command, or refuses it.
-    pub(super) fn add(&mut self, entry: &Entry, args: &[Bytes]) -> Reply {
+    /// Queues a command, or refuses it. `affordable_bytes` is what the node's memory limit allows for a transaction.
+    pub(super) fn add(&mut self, entry: &Entry, args: &[Bytes], affordable_bytes: usize) -> Reply {
+        let bytes_max = TRANSACTION_BYTES_MAX.min(affordable_bytes);
         let bytes = self.bytes + args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
         let refusal = if entry.is_alone() {
             Reply::err("Command not allowed inside a transaction")
         } else if let Some(unknown) = bad_subcommand(entry, args) {
             unknown
-        } else if self.commands.len() >= TRANSACTION_COMMANDS_MAX || bytes > TRANSACTION_BYTES_MAX {
+        } else if self.commands.len() >= TRANSACTION_COMMANDS_MAX || bytes > bytes_max {
             Reply::err(format_args!(
-                "the transaction is too large: it may have {TRANSACTION_COMMANDS_MAX} commands with {TRANSACTION_BYTES_MAX} bytes together"
+                "the transaction is too large: it may have {TRANSACTION_COMMANDS_MAX} commands with {bytes_max} bytes together"
             ))
         } else {
             if !self.is_refused {
