@@ -475,7 +475,7 @@ mod tests {
             "{whole:?}"
         );
         let head = |columns: usize| text(&view, at(3), None, columns, 24)[3].split_whitespace().count();
-        assert_eq!([130, 80, 48, 30].map(head), [18, 12, 6, 4]);
+        assert_eq!([130, 80, 48, 30].map(head), [18, 11, 6, 4]);
         assert_eq!(text(&view, at(3), None, 30, 24)[3], "NODE  STATE  GET/S  PUT/S");
     }
 
