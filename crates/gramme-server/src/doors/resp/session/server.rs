@@ -24,7 +24,7 @@ pub(in crate::doors::resp) fn config(service: &Service, args: &[Bytes]) -> Reply
     match (&*word(&args[1]), &args[2..]) {
         ("get", []) => wrong_number("config|get"),
         // A parsed pattern takes many times the memory of its text.
-        ("get", patterns)
+        ("get", patterns @ [_, _, ..])
             if patterns.iter().map(Bytes::len).sum::<usize>().max(patterns.len()) > PATTERN_BYTES_MAX =>
         {
             Reply::err(format_args!(
