@@ -136,10 +136,12 @@ impl Live {
         self.layouts.iter().any(|(_, layout)| layout.is_home(partition, node))
     }
 
-    /// Whether a node is one of [`Live::homes`]. Only those take part in anti-entropy: no home waits for a lost node before it
-    /// removes a tombstone, so such a node would take over a seen clock with deletes that it never gets.
+    /// Whether a node takes part in the anti-entropy of a partition. A lost home does not: no home waits for it before it
+    /// removes a tombstone, so it would take over a seen clock with deletes that it never gets. The exception is a plan that was
+    /// committed only in part. Reads then go on asking the node, so it must be able to catch up.
     pub(crate) fn is_counted_home(&self, partition: PartitionId, node: NodeId) -> bool {
-        self.is_home(partition, node) && !self.is_lost(node)
+        let is_dropped = self.is_lost(node) && !self.newest().is_home(partition, node);
+        self.is_home(partition, node) && !is_dropped
     }
 
     /// Whether a node has been a home of a partition without a break since the live layouts were `before`. That is so
