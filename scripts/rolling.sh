@@ -101,7 +101,9 @@ for program in "$NEW" "$OLD" "$NEW"; do
   done
 done
 
-add 1 | grep -q 'gramme cluster upgrade' || { echo "n1 adds to a number that an older node could not read"; exit 1; }
+if "$NEW" cluster upgrade --json | grep '"level": *[01]\b' >/dev/null; then
+  add 1 | grep -q 'gramme cluster upgrade' || { echo "n1 adds to a number that an older node could not read"; exit 1; }
+fi
 "$NEW" cluster upgrade --yes
 for number in 1 2 3; do
   [ "$(add $((number - 1)))" = $number ] || { echo "the cluster is upgraded, and does not count"; exit 1; }
