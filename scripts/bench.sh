@@ -6,6 +6,7 @@
 #                               All of them run, and take turns: with ROUNDS=10 TIME=2 a machine that changes its speed changes little
 #   scripts/bench.sh memory     the bare cluster, and gramme with engine = memory
 #   scripts/bench.sh durable    gramme with each engine that keeps rows on disk, and redis with appendfsync always
+#   scripts/bench.sh commands   counters, lists, scripts, MGET and a job queue beside plain GET and SET, with 33 clients and engine = log
 #   scripts/bench.sh etcd       three nodes of etcd (scripts/beside-etcd.py)
 #   scripts/bench.sh cluster    a Redis Cluster of three masters and three replicas, each write waits for its replica (WAIT 1)
 #   scripts/bench.sh buffered   durable and buffered writes at RATE (2000) operations a second, drawn into PICTURE (buffered.svg):
@@ -19,7 +20,7 @@
 #
 # CLIENTS ("32 128"), TIME (12, seconds of each measurement), ROUNDS (1; with more, the medians stand at the end), KEYS (100000),
 # SIZE (100), READS (50, of 100 operations), GRAMME (target/release/gramme), OTHER (another release of gramme, which is measured
-# too) and PROGRAMS (what all measures beside the bare cluster) may be set. The results stay as JSON in OUT, if that is set. Needs python3, redis-server for all, durable and cluster, and etcd and
+# too), PORT (17400, the first port of gramme) and PROGRAMS (what all measures beside the bare cluster) may be set. The results stay as JSON in OUT, if that is set. Needs python3, redis-server for all, durable and cluster, and etcd and
 # grpcio for etcd.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -59,7 +60,7 @@ PYTHON
   done
 }
 
-port=17400
+port=$((${PORT:-17400}))
 node=http://127.0.0.1:$port
 start() { # name, program, engine
   "$2" dev --engine "$3" --dir "$work/$1" --port "$port" >"$work/said" 2>&1 & server=$!
@@ -154,6 +155,26 @@ print("  p99.9 in the middle second " + ", ".join(f"{name}: {statistics.median(p
 PYTHON
 }
 
+# Measures a cluster of this program with each workload of `gramme bench --commands`.
+commands() { # name, program
+  local CLIENTS=33 TIME=${TIME:-3}
+  rows() { # workloads, clients. Lines of one word only tell the progress
+    "$GRAMME" bench --node $node --pid "$server" --seconds "$TIME" --keys "${KEYS:-100000}" --commands "$1" --clients "$2" 2>&1 | grep ' '
+  }
+  start "$1" "$2" log
+  echo "$2"
+  READS=100 measure "$1-get" --node $node
+  measure "$1-get-set" --node $node --no-fill
+  measure "$1-pipeline" --node $node --no-fill --pipeline "${PIPELINE:-16}"
+  rows set,incr,rpush,lpop,script,mset,mget 33
+  rows lpop 12
+  rows hset,incr 1
+  rows job 32 || true # no job may succeed on a release whose scripts are not atomic
+  rows beside-slow-script 4
+  stop
+  rm -rf "${work:?}/$1"
+}
+
 buffer() { "$GRAMME" bucket set default buffered=true --node $node >/dev/null; }
 
 # Tells the median of each figure over all rounds, and how many times those of the bare cluster they are. The processor time is
@@ -211,6 +232,10 @@ for _ in $(seq "${ROUNDS:-1}"); do
       [ -z "${OTHER:-}" ] || gramme other "$OTHER" fjall
       gramme gramme-fjall "$GRAMME" fjall
       gramme gramme-log "$GRAMME" log
+      ;;
+    commands)
+      [ -z "${OTHER:-}" ] || commands other "$OTHER"
+      commands gramme "$GRAMME"
       ;;
     cluster)
       start_redis_cluster

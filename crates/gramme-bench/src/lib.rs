@@ -12,10 +12,11 @@
 //! run    the loop: sends what is due, takes answers     link    a connection, speech: what is said on it
 //! tally  latencies, failures and gaps                   check   whether acknowledged writes are still there
 //! pace   when operations are due                        cpu     the processor time of the servers
-//! plot   a result as a picture
+//! plot   a result as a picture                          commands  counters, lists and scripts, in a loop of their own
 //! ```
 
 mod check;
+mod commands;
 mod cpu;
 mod keys;
 mod link;
@@ -27,6 +28,7 @@ mod speech;
 mod tally;
 
 pub use check::Checked;
+pub use commands::{CommandReport, CommandWorkload};
 pub use cpu::used as processor_time;
 pub use keys::Spread;
 pub use link::Tls;

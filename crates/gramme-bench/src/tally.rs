@@ -99,7 +99,7 @@ const REASONS_SHOWN: usize = 5;
 const REASONS_MAX: usize = 100;
 const LATENCY_MAX_US: u64 = 10 * 60 * 1_000_000;
 
-fn blank() -> Histogram<u64> {
+pub(crate) fn empty_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX_US, 3).expect("the bounds are in order")
 }
 
@@ -109,9 +109,9 @@ impl Tally {
             began: now,
             last_success: now,
             gap: Duration::ZERO,
-            reads: blank(),
-            writes: blank(),
-            now: blank(),
+            reads: empty_histogram(),
+            writes: empty_histogram(),
+            now: empty_histogram(),
             failed_now: 0,
             timeline: Vec::new(),
             missing: 0,
@@ -189,7 +189,7 @@ impl Tally {
     }
 }
 
-fn latency(times: &Histogram<u64>) -> Latency {
+pub(crate) fn latency(times: &Histogram<u64>) -> Latency {
     if times.is_empty() {
         return Latency::default();
     }

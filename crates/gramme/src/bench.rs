@@ -1,12 +1,15 @@
 //! `gramme bench`: measures how fast a cluster, or any server that speaks Redis' protocol, answers under load.
 
+mod commands;
+
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::output::{counted, grouped, lines, print_json, print_line, table};
 use crate::progress::Steps;
 use clap::{Args, ValueEnum};
 use gramme_bench::{
-    CHECKED_SIZE_MIN, Door, Latency, Load, Mix, Pace, Report, Spread, Stage, Tls, Workload, plot,
+    CHECKED_SIZE_MIN, CommandWorkload, Door, Latency, Load, Mix, Pace, Report, Spread, Stage, Tls, Workload,
+    plot,
 };
 use gramme_wire::hello::OWN_AUTHORITY;
 use serde_json::Value as Json;
@@ -17,7 +20,7 @@ use std::time::Duration;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme bench                                    32 clients, half reads, for ten seconds\n  gramme bench --rate 5000 --svg load.svg         5,000 operations a second, and a picture\n  gramme bench --pipeline 16\n  gramme bench --ycsb a --http\n  gramme bench --redis 127.0.0.1:6379 --json >redis.json\n  gramme bench --svg both.svg --beside redis.json\n  gramme bench --check --seconds 60               also read all writes again\n\nThe keys are called bench:000000000000 and so on. They stay in the store."
+    after_help = "Examples:\n  gramme bench                                    32 clients, half reads, for ten seconds\n  gramme bench --rate 5000 --svg load.svg         5,000 operations a second, and a picture\n  gramme bench --pipeline 16\n  gramme bench --ycsb a --http\n  gramme bench --redis 127.0.0.1:6379 --json >redis.json\n  gramme bench --svg both.svg --beside redis.json\n  gramme bench --check --seconds 60               also read all writes again\n  gramme bench --commands set,incr,lpop,job       other commands than GET and SET\n\nThe keys are called bench:000000000000 and so on. They stay in the store."
 )]
 pub(crate) struct Bench {
     #[command(flatten)]
@@ -59,6 +62,9 @@ pub(crate) struct Bench {
     /// The operations and keys of a workload of the Yahoo! Cloud Serving Benchmark
     #[arg(long, value_name = "A|B|C|D|F", conflicts_with_all = ["reads", "spread"], value_parser = ycsb)]
     ycsb: Option<char>,
+    /// Measure these workloads of Redis commands instead, one after the other
+    #[arg(long, value_name = "WORKLOAD", value_delimiter = ',', value_parser = commands::workload_parser(), conflicts_with_all = ["http", "pipeline", "rate", "reads", "spread", "ycsb", "no_fill", "check", "wait", "patience_ms", "svg"])]
+    commands: Vec<CommandWorkload>,
     /// Do not write every key first
     #[arg(long)]
     no_fill: bool,
@@ -114,6 +120,9 @@ impl Bench {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let earlier = self.beside.iter().map(|file| read_result(file)).collect::<Result<Vec<_>, _>>()?;
         let load = self.load()?;
+        if !self.commands.is_empty() {
+            return commands::run(&load, &self.commands, self.json);
+        }
         let mut steps = Steps::begin(self.seconds, self.json);
         let report = load.run(|stage| {
             let (at, words) = words_of(stage);
