@@ -4,11 +4,13 @@
 //!
 //! Invariant: a checker reports a broken promise only if no order of events could excuse the store.
 //!
-//! A history may come from real processes, from the simulator, or from a person who wrote it by hand.
+//! A history may come from real processes, from the simulator, or from a person who wrote it by hand. The module
+//! [`redis`] has a workload and checkers for concurrent Redis clients.
 #![forbid(unsafe_code)]
 
 mod history;
 mod judge;
+pub mod redis;
 
 pub use history::{Effect, History, Key, Kind, Left, Name, Read, Write};
 pub use judge::{Promise, Violation, judge};

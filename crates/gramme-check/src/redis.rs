@@ -1,0 +1,24 @@
+//! Concurrent Redis clients and their checkers, for the simulator and for real processes.
+//!
+//! A [`Workload`] yields requests as Redis words. A driver sends them and records each as an [`Operation`].
+//! [`check_strict`] then decides whether one Redis could have given these replies. [`check_with_faults`] checks the
+//! weaker promises that hold during crashes, pauses and network partitions.
+//!
+//! Keys that agree up to their first `/` form a *group*. A request must stay within one group, so each group is checked
+//! by itself. All keys are absent when a history begins.
+
+mod effects;
+mod faults;
+mod history;
+mod model;
+mod scripts;
+mod strict;
+#[cfg(test)]
+mod tests;
+mod workload;
+
+pub use faults::{check_with_faults, final_reads};
+pub use history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, Words};
+pub use scripts::Script;
+pub use strict::check_strict;
+pub use workload::{Mix, Workload};

@@ -1,0 +1,114 @@
+//! What a command has done to its keys, as far as its words and its reply tell. The checker for runs with faults
+//! reasons from these effects, since it cannot assume any order.
+
+use super::history::{Operation, Reply, Request};
+use super::model::integer;
+use super::scripts::{Call, FOLLOWED_KEYS, Script};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Collection {
+    List,
+    Set,
+    SortedSet,
+    Hash,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change<'a> {
+    /// Replaces the value of a string.
+    Store(&'a str),
+    Add(i64),
+    /// Adds an element, a member or a field.
+    Insert(Collection, &'a str),
+    /// Removes this element, or an unknown one.
+    Remove(Option<&'a str>),
+    /// Deletes the key, lets it expire, or overwrites it with an unknown value.
+    Clear,
+    /// Deletes an unknown key that begins with this one.
+    ClearByPrefix,
+}
+
+pub(super) struct Effect<'a> {
+    pub(super) operation: &'a Operation,
+    pub(super) key: String,
+    pub(super) change: Change<'a>,
+    /// Whether a reply has confirmed the change. If not, it may have happened.
+    pub(super) is_acknowledged: bool,
+    /// Whether the change belongs to a MULTI or a script that writes several keys.
+    pub(super) is_in_transaction: bool,
+}
+
+/// Returns the changes that an operation has made or may have made.
+pub(super) fn effects(operation: &Operation) -> Vec<Effect<'_>> {
+    let mut effects = Vec::new();
+    let is_multi = matches!(&operation.request, Request::Multi { commands, .. } if commands.len() > 1);
+    for (words, reply) in operation.commands_with_replies() {
+        if matches!(reply, Reply::NotApplied | Reply::Error(_)) {
+            continue;
+        }
+        let call = Script::called_by(words);
+        let changes = call.as_ref().map_or_else(|| of_command(words, reply), |call| of_script(call, reply));
+        let is_in_transaction = is_multi || changes.len() > 1;
+        // The reply of this script does not say which key it chose.
+        let is_certain = call.is_none_or(|call| call.script != Script::Follow);
+        let is_acknowledged = is_certain && *reply != Reply::MaybeApplied;
+        for (key, change) in changes {
+            effects.push(Effect { operation, key, change, is_acknowledged, is_in_transaction });
+        }
+    }
+    effects
+}
+
+fn of_command<'a>(words: &'a [String], reply: &'a Reply) -> Vec<(String, Change<'a>)> {
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let changes = match (&words[..], reply) {
+        (["SET" | "LPOP" | "RPOP" | "LMOVE", ..], Reply::Nil)
+        | (["SETNX" | "DEL" | "SADD" | "SREM" | "ZREM" | "LREM", ..], Reply::Integer(0)) => Vec::new(),
+        (&["SET", key, value, .., "PX", _], _) => vec![(key, Change::Store(value)), (key, Change::Clear)],
+        (&["SET" | "SETNX" | "GETSET", key, value, ..], _) => vec![(key, Change::Store(value))],
+        (["MSET", pairs @ ..], _) => {
+            pairs.chunks_exact(2).map(|pair| (pair[0], Change::Store(pair[1]))).collect()
+        }
+        (["DEL" | "RENAME", keys @ ..], _) => keys.iter().map(|&key| (key, Change::Clear)).collect(),
+        (&["INCR", key], _) => vec![(key, Change::Add(1))],
+        (&["INCRBY", key, amount], _) => vec![(key, Change::Add(integer(amount)))],
+        (&["DECRBY", key, amount], _) => vec![(key, Change::Add(-integer(amount)))],
+        (&["RPUSH" | "LPUSH", key, element], _) => vec![(key, Change::Insert(Collection::List, element))],
+        (&["SADD", key, member], _) => vec![(key, Change::Insert(Collection::Set, member))],
+        (&["ZADD", key, _, member], _) => vec![(key, Change::Insert(Collection::SortedSet, member))],
+        (&["HSET", key, field, _], _) => vec![(key, Change::Insert(Collection::Hash, field))],
+        (&["LMOVE", from, to, ..], Reply::Text(element)) => {
+            vec![(from, Change::Remove(Some(element))), (to, Change::Insert(Collection::List, element))]
+        }
+        (&["LMOVE", from, to, ..], _) => vec![(from, Change::Remove(None)), (to, Change::Clear)],
+        (&["LPOP" | "RPOP", key], _) => vec![(key, Change::Remove(reply.texts().first().copied()))],
+        (&["SREM" | "ZREM" | "LREM", key, .., element], _) => vec![(key, Change::Remove(Some(element)))],
+        _ => Vec::new(),
+    };
+    changes.into_iter().map(|(key, change)| (key.to_owned(), change)).collect()
+}
+
+fn of_script<'a>(call: &Call<'a>, reply: &'a Reply) -> Vec<(String, Change<'a>)> {
+    match (call.script, call.keys, call.args) {
+        (Script::Transfer | Script::Unlock | Script::Extend, ..) if *reply == Reply::Integer(0) => Vec::new(),
+        (Script::Transfer, [from, to], [amount]) => {
+            vec![(from.clone(), Change::Add(-integer(amount))), (to.clone(), Change::Add(integer(amount)))]
+        }
+        (Script::Unlock | Script::Extend, [key], _) => vec![(key.clone(), Change::Clear)],
+        (Script::TakeJob, [queue], [prefix]) if *reply != Reply::Nil => match reply.texts().first() {
+            Some(id) => {
+                vec![(queue.clone(), Change::Remove(Some(id))), (format!("{prefix}{id}"), Change::Clear)]
+            }
+            None => vec![(queue.clone(), Change::Remove(None)), (prefix.clone(), Change::ClearByPrefix)],
+        },
+        (Script::Follow, _, [prefix, value]) => {
+            (0..FOLLOWED_KEYS).map(|index| (format!("{prefix}{index}"), Change::Store(value))).collect()
+        }
+        (Script::ReadThenSet, [_, target], [value, _]) => vec![(target.clone(), Change::Store(value))],
+        (Script::AddToAll, keys, [member]) => {
+            keys.iter().map(|key| (key.clone(), Change::Insert(Collection::Set, member))).collect()
+        }
+        (Script::Announce, [key], _) => vec![(key.clone(), Change::Add(1))],
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,133 @@
+//! The Lua scripts of the workload. The checkers recognize a script by its text and run their own model of it.
+
+use super::history::Words;
+
+/// The lowest balance that [`Script::Transfer`] leaves. Accounts begin at 0.
+pub(super) const LOWEST_BALANCE: i64 = -10;
+/// Among how many keys [`Script::Follow`] chooses.
+pub(super) const FOLLOWED_KEYS: u8 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Script {
+    /// Moves `ARGV[1]` from the first key to the second, unless that overdraws the first.
+    Transfer,
+    /// Returns the values of its keys, and writes nothing.
+    Audit,
+    /// Deletes a lock if it has the token `ARGV[1]`.
+    Unlock,
+    /// Sets a lock's time to live to `ARGV[2]` milliseconds if it has the token `ARGV[1]`.
+    Extend,
+    /// Pops the id of a job, and takes the job's data from an undeclared key with the prefix `ARGV[1]`.
+    TakeJob,
+    /// Reads its key, and stores `ARGV[2]` in an undeclared key with the prefix `ARGV[1]` that depends on the value.
+    Follow,
+    /// Returns the value of the first key. After a loop of `ARGV[2]` turns it stores `ARGV[1]` in the second.
+    ReadThenSet,
+    /// Adds `ARGV[1]` to the set at each key.
+    AddToAll,
+    /// Increments its key, and publishes `ARGV[1]` with the new number on the channel of the key's name.
+    Announce,
+}
+
+/// An EVAL, taken apart.
+pub(super) struct Call<'a> {
+    pub(super) script: Script,
+    pub(super) keys: &'a [String],
+    pub(super) args: &'a [String],
+}
+
+impl Script {
+    const ALL: [Script; 9] = [
+        Script::Transfer,
+        Script::Audit,
+        Script::Unlock,
+        Script::Extend,
+        Script::TakeJob,
+        Script::Follow,
+        Script::ReadThenSet,
+        Script::AddToAll,
+        Script::Announce,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Script::Transfer => "transfer",
+            Script::Audit => "audit",
+            Script::Unlock => "unlock",
+            Script::Extend => "extend",
+            Script::TakeJob => "take-job",
+            Script::Follow => "follow",
+            Script::ReadThenSet => "read-then-set",
+            Script::AddToAll => "add-to-all",
+            Script::Announce => "announce",
+        }
+    }
+
+    pub fn text(self) -> &'static str {
+        match self {
+            Script::Transfer => {
+                "local balance = tonumber(redis.call('GET', KEYS[1]) or '0') \
+                 if balance - tonumber(ARGV[1]) < -10 then return 0 end \
+                 redis.call('DECRBY', KEYS[1], ARGV[1]) \
+                 redis.call('INCRBY', KEYS[2], ARGV[1]) \
+                 return 1"
+            }
+            Script::Audit => {
+                "local values = {} \
+                 for i, key in ipairs(KEYS) do values[i] = redis.call('GET', key) end \
+                 return values"
+            }
+            Script::Unlock => {
+                "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end \
+                 return 0"
+            }
+            Script::Extend => {
+                "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('PEXPIRE', KEYS[1], ARGV[2]) end \
+                 return 0"
+            }
+            Script::TakeJob => {
+                "local id = redis.call('RPOP', KEYS[1]) \
+                 if not id then return false end \
+                 local data = redis.call('HGET', ARGV[1] .. id, 'data') \
+                 redis.call('DEL', ARGV[1] .. id) \
+                 return {id, data}"
+            }
+            Script::Follow => {
+                "local value = redis.call('GET', KEYS[1]) or '0' \
+                 return redis.call('GETSET', ARGV[1] .. (string.byte(value, -1) % 3), ARGV[2])"
+            }
+            Script::ReadThenSet => {
+                "local value = redis.call('GET', KEYS[1]) \
+                 local sum = 0 \
+                 for i = 1, tonumber(ARGV[2]) do sum = sum + i end \
+                 redis.call('SET', KEYS[2], ARGV[1]) \
+                 return value"
+            }
+            Script::AddToAll => {
+                "for _, key in ipairs(KEYS) do redis.call('SADD', key, ARGV[1]) end \
+                 return #KEYS"
+            }
+            Script::Announce => {
+                "local number = redis.call('INCR', KEYS[1]) \
+                 redis.call('PUBLISH', KEYS[1], ARGV[1] .. ' ' .. number) \
+                 return number"
+            }
+        }
+    }
+
+    /// Returns the EVAL that runs this script.
+    pub fn eval(self, keys: &[&str], args: &[&str]) -> Words {
+        let count = keys.len().to_string();
+        ["EVAL", self.text(), &count].iter().chain(keys).chain(args).map(|word| (*word).to_owned()).collect()
+    }
+
+    pub(super) fn called_by(words: &[String]) -> Option<Call<'_>> {
+        let [name, text, count, rest @ ..] = words else { return None };
+        if name != "EVAL" {
+            return None;
+        }
+        let script = Script::ALL.into_iter().find(|script| script.text() == text)?;
+        let (keys, args) = rest.split_at_checked(count.parse().ok()?)?;
+        Some(Call { script, keys, args })
+    }
+}

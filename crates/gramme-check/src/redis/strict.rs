@@ -1,0 +1,241 @@
+//! The checker of strict serializability: a depth-first search for an order of the operations that respects real time
+//! and in which the model gives the same replies. It visits each pair of a state and a set of remaining steps once.
+
+use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, by_group};
+use super::model::{Execution, Interval, Model};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+/// The search of one group gives up after this many positions.
+const MAX_POSITIONS: usize = 500_000;
+/// How many writes before an anomaly its description shows, and how many concurrent operations.
+const SHOWN: usize = 6;
+
+/// Checks that one Redis could have given the replies of this history. An operation that is `maybe_applied` may take
+/// effect at any time after its invocation, or never. `clock_error` is how far the clocks of two nodes may differ, in
+/// microseconds; it matters only for keys with a time to live.
+pub fn check_strict(history: &[Operation], clock_error: u64) -> Verdict {
+    let mut verdict = Verdict::default();
+    for (group, operations) in by_group(history) {
+        let search = Search { steps: steps(&operations), clock_error };
+        match search.run() {
+            Outcome::Ordered => {}
+            Outcome::GaveUp => verdict.undecided.push(group.to_owned()),
+            Outcome::Stuck(furthest) => verdict.anomalies.push(Anomaly {
+                kind: AnomalyKind::NotSerializable,
+                group: group.to_owned(),
+                description: search.describe(&furthest),
+            }),
+        }
+    }
+    verdict
+}
+
+/// What takes effect atomically: an operation, or one command of a pipeline.
+struct Step<'a> {
+    operation: &'a Operation,
+    /// Which of the operation's replies belongs to this step.
+    part: usize,
+    /// The same client's last step that got a reply.
+    after: Option<usize>,
+}
+
+impl Step<'_> {
+    fn reply(&self) -> &Reply {
+        self.operation.reply(self.part)
+    }
+
+    fn is_optional(&self) -> bool {
+        *self.reply() == Reply::MaybeApplied
+    }
+
+    /// Returns the time by which the step has taken effect.
+    fn deadline(&self) -> u64 {
+        if self.is_optional() { u64::MAX } else { self.operation.returned }
+    }
+
+    fn accepts(&self, expected: &Reply) -> bool {
+        let is_unordered = |words: &Vec<String>| matches!(words[0].as_str(), "SMEMBERS" | "HKEYS");
+        match (self.reply(), expected) {
+            (Reply::Error(text), Reply::Error(start)) => text.starts_with(start.as_str()),
+            (reply @ Reply::Array(_), Reply::Array(_))
+                if self.operation.request.commands().get(self.part).is_some_and(is_unordered) =>
+            {
+                let mut members = reply.texts();
+                members.sort_unstable();
+                members == expected.texts()
+            }
+            (reply, _) => reply == expected,
+        }
+    }
+}
+
+fn steps<'a>(operations: &[&'a Operation]) -> Vec<Step<'a>> {
+    let mut steps: Vec<Step<'a>> = Vec::new();
+    let mut last_of_client = BTreeMap::new();
+    for &operation in operations {
+        let parts = if let Request::Pipeline(commands) = &operation.request { commands.len() } else { 1 };
+        for part in (0..parts).filter(|&part| *operation.reply(part) != Reply::NotApplied) {
+            let step = Step { operation, part, after: last_of_client.get(&operation.client).copied() };
+            if !step.is_optional() {
+                last_of_client.insert(operation.client, steps.len());
+            } else if matches!(operation.request, Request::Watch(_)) {
+                continue;
+            }
+            steps.push(step);
+        }
+    }
+    steps
+}
+
+/// The state after some steps have been put in order.
+#[derive(Clone, Default)]
+struct Position {
+    model: Model,
+    /// The steps that real time allows next, ascending.
+    pending: Vec<usize>,
+    /// The first step that is neither ordered nor pending.
+    next: usize,
+    /// How many steps with a reply are ordered.
+    ordered: usize,
+    last_writes: [Option<usize>; SHOWN],
+}
+
+enum Outcome {
+    Ordered,
+    Stuck(Position),
+    GaveUp,
+}
+
+struct Search<'a> {
+    /// In the order of their invocation.
+    steps: Vec<Step<'a>>,
+    clock_error: u64,
+}
+
+impl Search<'_> {
+    fn run(&self) -> Outcome {
+        let required = self.steps.iter().filter(|step| !step.is_optional()).count();
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let mut visited = BTreeSet::new();
+        let mut furthest = Position::default();
+        self.admit(&mut furthest);
+        let mut stack = vec![furthest.clone()];
+        while let Some(position) = stack.pop() {
+            if position.ordered == required {
+                return Outcome::Ordered;
+            }
+            let remaining = hasher.hash_one((&position.pending, position.next));
+            if !visited.insert((remaining, hasher.hash_one(&position.model))) {
+                continue;
+            }
+            if visited.len() > MAX_POSITIONS + self.steps.len() {
+                return Outcome::GaveUp;
+            }
+            stack.extend(self.successors(&position).into_iter().rev());
+            if position.ordered > furthest.ordered {
+                furthest = position;
+            }
+        }
+        Outcome::Stuck(furthest)
+    }
+
+    /// Makes the steps pending that were invoked before any pending step returned.
+    fn admit(&self, position: &mut Position) {
+        let deadlines = position.pending.iter().map(|&index| self.steps[index].deadline());
+        let mut deadline = deadlines.min().unwrap_or(u64::MAX);
+        while let Some(step) = self.steps.get(position.next).filter(|step| step.operation.invoked <= deadline)
+        {
+            deadline = deadline.min(step.deadline());
+            position.pending.push(position.next);
+            position.next += 1;
+        }
+    }
+
+    /// Returns the steps that may come next, the most urgent first.
+    fn candidates(&self, position: &Position) -> Vec<usize> {
+        let mut candidates = position.pending.clone();
+        candidates
+            .retain(|&index| self.steps[index].after.is_none_or(|after| !position.pending.contains(&after)));
+        candidates.sort_by_key(|&index| self.steps[index].deadline());
+        candidates
+    }
+
+    fn successors(&self, position: &Position) -> Vec<Position> {
+        let mut successors = Vec::new();
+        let expiry: &[bool] = if position.model.has_expiring_keys() { &[false, true] } else { &[false] };
+        for index in self.candidates(position) {
+            let step = &self.steps[index];
+            for &expires_early in expiry {
+                let (execution, expected) = self.execute(step, &position.model, expires_early);
+                if step.is_optional() {
+                    if execution.has_written {
+                        successors.push(self.advance(position, index, execution));
+                    }
+                } else if step.accepts(&expected) {
+                    // The reply shows that the step wrote nothing. If any order works, one with this step first does.
+                    if !execution.has_written {
+                        return vec![self.advance(position, index, execution)];
+                    }
+                    successors.push(self.advance(position, index, execution));
+                }
+            }
+        }
+        successors
+    }
+
+    fn execute(&self, step: &Step<'_>, model: &Model, expires_early: bool) -> (Execution, Reply) {
+        let Operation { client, invoked, request, .. } = step.operation;
+        // Two such intervals are compared, so each takes half of the error. Redis counts whole milliseconds.
+        let error = self.clock_error / 2 + 1000;
+        let now = Interval {
+            earliest: invoked.saturating_sub(error),
+            latest: step.deadline().saturating_add(error),
+        };
+        let mut execution = model.begin(now, expires_early);
+        let reply = match request {
+            Request::Watch(keys) => execution.watch(*client, keys),
+            Request::Multi { commands, watched } => execution.exec(*client, commands, *watched),
+            Request::Command(_) | Request::Pipeline(_) => execution.command(&request.commands()[step.part]),
+        };
+        (execution, reply)
+    }
+
+    fn advance(&self, from: &Position, index: usize, execution: Execution) -> Position {
+        let mut position = Position {
+            model: execution.model,
+            pending: from.pending.iter().copied().filter(|&other| other != index).collect(),
+            next: from.next,
+            ordered: from.ordered + usize::from(!self.steps[index].is_optional()),
+            last_writes: from.last_writes,
+        };
+        if execution.has_written {
+            position.last_writes.rotate_left(1);
+            position.last_writes[SHOWN - 1] = Some(index);
+        }
+        self.admit(&mut position);
+        position
+    }
+
+    fn describe(&self, furthest: &Position) -> String {
+        let line = |index: usize| {
+            let step = &self.steps[index];
+            match step.operation.request {
+                Request::Pipeline(_) => format!("\n  {} (command {})", step.operation, step.part + 1),
+                _ => format!("\n  {}", step.operation),
+            }
+        };
+        let mut text = "no order of the operations explains their replies.".to_owned();
+        if furthest.last_writes.iter().any(Option::is_some) {
+            text += " The longest valid order ends with these writes:";
+            text.extend(furthest.last_writes.into_iter().flatten().map(line));
+        }
+        text += "\nOne of these must come next, and none can:";
+        let candidates = self.candidates(furthest);
+        for &index in candidates.iter().filter(|&&index| !self.steps[index].is_optional()).take(SHOWN) {
+            let (_, expected) = self.execute(&self.steps[index], &furthest.model, false);
+            text += &format!("{}, where Redis would reply {expected}", line(index));
+        }
+        text
+    }
+}

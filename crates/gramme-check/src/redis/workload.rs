@@ -1,0 +1,134 @@
+//! What concurrent Redis clients send: common patterns of applications, on few hot keys.
+
+mod mixes;
+
+use super::history::{Reply, Request};
+use mixes::{Client, Keys};
+use std::collections::BTreeMap;
+
+/// After this many requests all clients move to fresh keys. That bounds the size of values and the checkers' work.
+const REQUESTS_PER_GENERATION: u64 = 2000;
+
+/// A pattern of use, with its own group of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mix {
+    /// GET, SET and their kin, alone, in pipelines and in scripts.
+    Registers,
+    /// Transfers between accounts by script, by WATCH and by MULTI, with audits.
+    Transfers,
+    /// Transfers that only add and subtract, so that the balances can be checked after faults too.
+    Ledger,
+    /// SET NX and the usual unlock script.
+    Lock,
+    /// A lock with a short time to live.
+    Lease,
+    /// Reliable queues.
+    Queue,
+    /// Races of SADD, SREM, ZREM and DEL, whose counts say who has won.
+    Claims,
+    /// A counter that only grows, and one that is also set and deleted.
+    Counter,
+    /// Transactions that add one entry to several collections. Nothing is removed, so a torn one shows.
+    Journal,
+    /// A script of 100,000 Lua instructions among short commands on its keys.
+    SlowScript,
+}
+
+impl Mix {
+    pub const ALL: [Mix; 10] = [
+        Mix::Registers,
+        Mix::Transfers,
+        Mix::Ledger,
+        Mix::Lock,
+        Mix::Lease,
+        Mix::Queue,
+        Mix::Claims,
+        Mix::Counter,
+        Mix::Journal,
+        Mix::SlowScript,
+    ];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Mix::Registers => "registers",
+            Mix::Transfers => "transfers",
+            Mix::Ledger => "ledger",
+            Mix::Lock => "lock",
+            Mix::Lease => "lease",
+            Mix::Queue => "queue",
+            Mix::Claims => "claims",
+            Mix::Counter => "counter",
+            Mix::Journal => "journal",
+            Mix::SlowScript => "slow-script",
+        }
+    }
+}
+
+/// The requests of any number of clients. Each client has one request in flight at a time.
+#[derive(Debug)]
+pub struct Workload {
+    seed: u64,
+    prefix: String,
+    mixes: Vec<Mix>,
+    clients: BTreeMap<usize, Client>,
+    requests: u64,
+}
+
+impl Workload {
+    /// All keys begin with `prefix`, which must have no `/`. Without any mix, the workload has all of them.
+    pub fn new(seed: u64, prefix: &str, mixes: &[Mix]) -> Workload {
+        let mixes = if mixes.is_empty() { &Mix::ALL } else { mixes };
+        Workload {
+            seed,
+            prefix: prefix.to_owned(),
+            mixes: mixes.to_vec(),
+            clients: BTreeMap::new(),
+            requests: 0,
+        }
+    }
+
+    /// Returns the next request of a client.
+    pub fn next(&mut self, client: usize) -> Request {
+        let generation = self.requests / REQUESTS_PER_GENERATION;
+        self.requests += 1;
+        let state = self
+            .clients
+            .entry(client)
+            .or_insert_with(|| Client::new(client, Rng::new(self.seed, client as u64)));
+        state.follow_up().unwrap_or_else(|| {
+            let mix = self.mixes[state.rng.below(self.mixes.len() as u64) as usize];
+            // Keys with a common prefix up to a colon share an executor. Without one, executors compete for them.
+            let colon = if Rng::new(self.seed ^ generation, mix as u64).below(3) == 0 { ":" } else { "" };
+            state.begin(mix, &Keys(format!("{}.{}.{generation}/{colon}", self.prefix, mix.as_str())))
+        })
+    }
+
+    /// Takes the replies to a client's last request. After a failure the client abandons its WATCH, so its driver must
+    /// send UNWATCH or connect again.
+    pub fn observe(&mut self, client: usize, replies: &[Reply]) {
+        if let Some(state) = self.clients.get_mut(&client) {
+            state.observe(replies.first().unwrap_or(&Reply::MaybeApplied));
+        }
+    }
+}
+
+/// SplitMix64.
+#[derive(Debug)]
+pub(super) struct Rng(u64);
+
+impl Rng {
+    pub(super) fn new(seed: u64, stream: u64) -> Rng {
+        Rng(Rng(seed).draw() ^ Rng(!stream).draw())
+    }
+
+    fn draw(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        z ^ (z >> 31)
+    }
+
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
+        self.draw() % bound
+    }
+}
