@@ -1,4 +1,4 @@
-"""A cluster of `gramme dev` for scripts, in a directory of its own and on ports that are free."""
+"""A cluster of `gramme dev` for scripts, in a directory of its own and on ports that are free, or from PORT on."""
 
 import json
 import os
@@ -84,7 +84,7 @@ class Local:
 
     def __enter__(self):
         for _ in range(5):  # another process may take a port first
-            port = str(random.randrange(21100, 21900, 50))
+            port = os.environ.get("PORT") or str(random.randrange(21100, 21900, 50))
             command = [self.gramme, "dev", "--json", "--port", port, "--nodes", str(self.size)]
             self.running = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
             ready = self.running.stdout.readline()

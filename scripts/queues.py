@@ -1,17 +1,21 @@
 #!/usr/bin/env python3
-"""Runs job queues that are made for Redis at a cluster of three nodes, while one node is killed and started again. Every job must
-be done at least once.
+"""Runs job queues that are made for Redis at a cluster of three nodes. While one node is killed and started again, every job must
+be done at least once. Without a fault, and while the ring changes, every job must be done exactly once.
 
-    scripts/queues.py                 300 jobs with each of rq, Celery and Sidekiq
+    scripts/queues.py                 300 jobs with each of rq, Celery, Sidekiq, bee-queue and dramatiq
     scripts/queues.py --quick         60 jobs with each
+    scripts/queues.py --jobs 10000    so many jobs with each
+    scripts/queues.py --fault none    all nodes stay up; with `ring` a fourth node joins and leaves; with `kill` (the default) one dies
     scripts/queues.py --with rq       only this queue; may be given several times
     scripts/queues.py --redis         at one redis-server, which is not killed
 
-Each queue has one process that sends jobs and two that work. Each of the three prefers another node, and knows all of them as
-Sentinels. A worker that ends is started again, as a service manager would do. The programs are in scripts/queues/.
+Each queue has one process that sends jobs and two that work. Each of the three prefers another node. rq, Celery and Sidekiq know
+all nodes as Sentinels. The workers of bee-queue and dramatiq connect to their own node, and their jobs are sent through all nodes at once.
+A worker that ends is started again, as a service manager would do. The programs are in scripts/queues/.
 
-rq and Celery are installed from PyPI into target/queues. Sidekiq is skipped unless its command is there, as from Debian's package
-ruby-sidekiq. GRAMME names the program to test: target/release/gramme if not set, or target/debug/gramme if that is missing.
+The libraries are installed from PyPI and npm into target/queues. Sidekiq is skipped unless its command is there, as from Debian's package
+ruby-sidekiq.
+GRAMME names the program to test: target/release/gramme if not set, or target/debug/gramme if that is missing.
 """
 
 import argparse
@@ -32,10 +36,15 @@ from local import ROOT, Local
 
 PROGRAMS = ROOT / "scripts/queues"
 INSTALLED = ROOT / "target/queues"
-PACKAGES = ["rq==3.1.0", "celery[redis]==5.7.0", "redis==8.2.1"]
+PACKAGES = {"rq": "rq==3.1.0", "celery": "celery[redis]==5.7.0", "dramatiq": "dramatiq==2.2.1"}
+REDIS_PACKAGE = "redis==8.2.1"
 
 # What happens once so many percent of the jobs are done.
-FAULTS = [(25, "dev kill 1"), (65, "dev start 1")]
+FAULTS = {
+    "none": [],
+    "kill": [(25, "dev kill 1"), (65, "dev start 1")],
+    "ring": [(5, "dev add"), (5, "cluster commit"), (50, "dev remove 3"), (50, "cluster commit")],
+}
 
 
 class Queue(typing.NamedTuple):
@@ -67,11 +76,24 @@ QUEUES = {
         ["ruby", PROGRAMS / "with_sidekiq.rb"],
         patience=40,
     ),
+    "bee-queue": Queue(
+        ["node", PROGRAMS / "with_bee_queue.mjs", "work"],
+        ["node", PROGRAMS / "with_bee_queue.mjs", "send"],
+        patience=30,
+    ),
+    "dramatiq": Queue(
+        [python("python"), PROGRAMS / "with_dramatiq.py", "work"],
+        [python("python"), PROGRAMS / "with_dramatiq.py", "send"],
+        patience=30,
+    ),
 }
 
 
 class Redis:
     """A redis-server and a Sentinel that knows it, with what this script uses of a Local cluster."""
+
+    def __init__(self, with_sentinel):
+        self.with_sentinel = with_sentinel
 
     def __enter__(self):
         self.place = tempfile.TemporaryDirectory(prefix="redis-")
@@ -79,7 +101,7 @@ class Redis:
         server, sentinel = free_port(), free_port()
         self.start(server, "")
         self.start(sentinel, f"sentinel monitor mymaster 127.0.0.1 {server} 1\n", "--sentinel")
-        self.server, self.redis = server, [sentinel]
+        self.server, self.redis = server, [sentinel if self.with_sentinel else server]
         return self
 
     def start(self, port, more, *options):
@@ -108,7 +130,7 @@ def free_port():
 class Processes:
     """The sender and the workers of a queue, with their logs."""
 
-    def __init__(self, queue, ports, jobs, place):
+    def __init__(self, queue, ports, jobs, place, fault):
         self.queue, self.ports, self.place = queue, ports, place
         self.done = place / "done"
         self.done.touch()
@@ -116,6 +138,9 @@ class Processes:
             **os.environ,
             "DONE": str(self.done),
             "JOBS": str(jobs),
+            # When the jobs of a silent worker go to another one. Without a kill, a slow machine must not cause that.
+            "REDELIVER_MS": "3000" if fault == "kill" else "600000",
+            "NODE_PATH": str(INSTALLED / "node_modules"),
             "PYTHONPATH": str(PROGRAMS),
             "PYTHONPYCACHEPREFIX": str(INSTALLED / "compiled"),
         }
@@ -159,12 +184,12 @@ class Processes:
             yield from log.read_text(errors="replace").splitlines()[-15:]
 
 
-def run(name, cluster, jobs, faults):
+def run(name, cluster, jobs, fault):
     """Runs a queue until all jobs are done, or no more come. Prints what became of them, and returns whether that is well."""
-    queue, to_come = QUEUES[name], list(faults)
+    queue, to_come = QUEUES[name], list(FAULTS[fault])
     with tempfile.TemporaryDirectory(prefix="queue-", ignore_cleanup_errors=True) as place:
         begun = last = time.monotonic()
-        processes = Processes(queue, cluster.redis, jobs, pathlib.Path(place))
+        processes = Processes(queue, cluster.redis, jobs, pathlib.Path(place), fault)
         counts, restarts, in_vain = {}, 0, 0
         try:
             # A sender that waits for results ends after the last job.
@@ -174,36 +199,52 @@ def run(name, cluster, jobs, faults):
                 if counts != before:
                     last, in_vain = time.monotonic(), 0
                 while to_come and 100 * len(counts) >= to_come[0][0] * jobs:
-                    cluster.order(*to_come.pop(0)[1].split())
+                    words = to_come.pop(0)[1].split()
+                    if words == ["cluster", "commit"]:
+                        words += [cluster.plan(), "--wait"]
+                    cluster.order(*words)
+                    last = time.monotonic()
                 ended = processes.restart()
                 restarts, in_vain = restarts + ended, in_vain + ended
                 if time.monotonic() - last > queue.patience or in_vain > 5 or processes.sender.poll():
                     break
         finally:
             processes.end()
+        counts = processes.counts()
         twice, lost = sum(count > 1 for count in counts.values()), jobs - len(counts)
-        is_well = not lost and processes.sender.returncode == 0
+        is_well = not lost and processes.sender.returncode == 0 and (fault == "kill" or not twice)
         notes = f"; workers started again: {restarts}" if restarts else ""
-        print(f"{name:<8} {jobs} jobs, {len(counts)} done, {twice} twice, {last - begun:.1f} s{notes}", flush=True)
+        print(f"{name:<9} {jobs} jobs, {len(counts)} done, {twice} twice, {last - begun:.1f} s{notes}", flush=True)
         if not is_well:
             print(*processes.logs(), sep="\n", file=sys.stderr)
         return is_well
 
 
-def install():
-    """Installs the Python libraries, unless an earlier run did."""
+def install(names):
+    """Installs the libraries of these queues, unless an earlier run did."""
+    INSTALLED.mkdir(parents=True, exist_ok=True)
     marker = INSTALLED / "installed"
-    if marker.exists() and marker.read_text().split() == PACKAGES:
-        return
-    print("installing rq and Celery", file=sys.stderr)
-    subprocess.run([sys.executable, "-m", "venv", "--clear", INSTALLED], check=True)
-    subprocess.run([python("pip"), "install", "-q", "--no-compile", *PACKAGES], check=True)
-    marker.write_text("\n".join(PACKAGES))
+    installed = set(marker.read_text().split()) if marker.exists() else set()
+    packages = {PACKAGES[name] for name in names if name in PACKAGES}
+    if packages and not installed >= {*packages, REDIS_PACKAGE}:
+        print(f"installing {', '.join(sorted(packages))}", file=sys.stderr)
+        subprocess.run([sys.executable, "-m", "venv", INSTALLED], check=True)
+        subprocess.run([python("pip"), "install", "-q", "--no-compile", *packages, REDIS_PACKAGE], check=True)
+        marker.write_text("\n".join({*installed, *packages, REDIS_PACKAGE}))
+    lock, marker = (PROGRAMS / "package-lock.json").read_text(), INSTALLED / "installed-lock.json"
+    if "bee-queue" in names and not (marker.exists() and marker.read_text() == lock):
+        print("installing bee-queue", file=sys.stderr)
+        for file in PROGRAMS.glob("package*.json"):
+            shutil.copy(file, INSTALLED)
+        subprocess.run(["npm", "ci", "--silent", "--no-audit", "--no-fund"], cwd=INSTALLED, check=True)
+        marker.write_text(lock)
 
 
 def main():
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--quick", action="store_true")
+    options.add_argument("--jobs", type=int)
+    options.add_argument("--fault", choices=FAULTS, default="kill")
     options.add_argument("--redis", action="store_true")
     options.add_argument("--with", action="append", choices=QUEUES, dest="names")
     args = options.parse_args()
@@ -215,15 +256,14 @@ def main():
         names = [name for name in names if name != "sidekiq"]
         if not names:
             sys.exit(2)
-    if set(names) - {"sidekiq"}:
-        install()
+    install(names)
     failed = []
     for name in names:
-        with Redis() if args.redis else Local() as cluster:
-            if not run(name, cluster, 60 if args.quick else 300, [] if args.redis else FAULTS):
+        with Redis(name not in ("bee-queue", "dramatiq")) if args.redis else Local() as cluster:
+            if not run(name, cluster, args.jobs or (60 if args.quick else 300), "none" if args.redis else args.fault):
                 failed.append(name)
     if failed:
-        sys.exit(f"not every job was done with {', '.join(failed)}")
+        sys.exit(f"not every job was done as often as it should be with {', '.join(failed)}")
 
 
 if __name__ == "__main__":
