@@ -37,6 +37,7 @@ mod peers;
 mod random;
 mod readiness;
 pub mod run;
+mod script_timer;
 mod sending;
 mod service;
 pub mod settings;

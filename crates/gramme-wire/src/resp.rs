@@ -3,12 +3,16 @@
 //!
 //! This module does not know any command: an argument is bytes.
 
+mod double;
 mod inline;
 mod parser;
 mod replies;
+mod reply;
 
+pub use double::double_text;
 pub use parser::Parser;
 pub use replies::{Replies, Version};
+pub use reply::{Reply, RequestResult};
 
 use gramme_core::limits::VALUE_BYTES_MAX;
 use std::fmt;

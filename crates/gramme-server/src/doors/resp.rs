@@ -7,41 +7,26 @@
 //! shard that owns the key.
 
 mod acl;
-mod blocking;
 mod channels;
 mod clients;
-mod collections;
 mod command;
 mod conflicts;
 mod connection;
-mod decimal;
-mod expiry;
 mod figures;
 mod flush;
-mod generic;
-mod glob;
 mod gramme;
-mod hashes;
+mod handlers;
 mod keyspace;
-mod lists;
-mod numbers;
 mod parts;
 mod pipeline;
 mod publish;
-mod reply;
 mod rights;
 mod scope;
 mod script;
 mod session;
-mod sets;
 mod shared;
 mod slots;
 mod slow;
-mod sort;
-mod sorted_sets;
-mod streams;
-mod strings;
-mod table;
 mod transaction;
 mod unread;
 mod waiting;
@@ -51,9 +36,10 @@ use super::memory_limit::{MemoryPermit, Silent};
 use crate::keys::ShardHandle;
 use crate::run::Phase;
 use crate::tls::{Begun, HANDSHAKE};
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 pub(crate) use channels::Channels;
 use connection::{Connection, Moved};
+use gramme_commands::{glob, table, word};
 use gramme_core::limits::{ARRIVING_SMALL_BYTES, PIPELINE_BYTES_MAX, UNREAD_PAUSE_BYTES};
 use gramme_wire::resp::Parser;
 use pipeline::{Batch, Taken, take_commands};
@@ -195,11 +181,6 @@ async fn in_time<T>(
     if may_be_silent { Ok(moved.await) } else { room.more(moved).await }
 }
 
-/// Returns a word of a command in lower case, for comparisons.
-fn word(arg: &Bytes) -> String {
-    String::from_utf8_lossy(arg).to_ascii_lowercase()
-}
-
 const TLS_REQUIRED: &[u8] =
     b"-ERR this node takes clients on other machines only with TLS: use rediss:// in place of redis://, or redis-cli --tls\r\n";
 const SILENT: &[u8] = b"-ERR the rest of the command did not come, so the connection is closed\r\n";
@@ -207,7 +188,5 @@ const UNREAD: &[u8] = b"-ERR the client read no answers while its commands waite
 const READ_BYTES: usize = 16 << 10;
 const READ_BYTES_MIN: usize = 4 << 10;
 
-#[cfg(test)]
-mod damaged;
 #[cfg(test)]
 mod tests;

@@ -2,9 +2,9 @@
 //! took, if the client asked for them.
 
 use super::call::{self, ShardHandle};
-use super::current::Expiry;
 use crate::peers::Delivery;
 use crate::service::Service;
+use gramme_commands::Expiry;
 use gramme_core::Key;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::gossip::level::NUMBERS_FROM;

@@ -3,8 +3,8 @@
 
 use super::call::ShardHandle;
 use super::client::KeyClient;
-use super::draft::Change;
 use crate::peers::{Delivery, Taken};
+use gramme_commands::Change;
 use gramme_core::collection::{Edit, Edits, To, elements_of};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;

@@ -3,6 +3,8 @@
 use crate::mailbox::Door;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 
+pub(crate) use gramme_wire::resp::RequestResult;
+
 /// The operation that a client requested at a door.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Op {
@@ -13,30 +15,9 @@ pub(crate) enum Op {
     Other,
 }
 
-/// The ways in which a door answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum RequestResult {
-    Ok,
-    NotFound,
-    /// The key has several values, which only the client can reconcile.
-    Siblings,
-    /// The request itself was invalid. Nothing was changed.
-    Refused,
-    /// The cluster could not carry out the request. Nothing was changed.
-    NotApplied,
-    /// The cluster could not complete the write, and a part of it may exist.
-    MaybeApplied,
-}
-
 impl Op {
     pub(super) fn as_str(self) -> &'static str {
         ["get", "put", "delete", "list", "other"][self as usize]
-    }
-}
-
-impl RequestResult {
-    pub(super) fn as_str(self) -> &'static str {
-        ["ok", "not_found", "siblings", "refused", "not_applied", "maybe_applied"][self as usize]
     }
 }
 

@@ -3,15 +3,16 @@
 mod rules;
 
 use super::ShardHandle;
-use super::numbers::integer;
-use super::reply::Reply;
+use super::handlers::ReplyFuture;
 use super::session::{Session, unknown_subcommand, wrong_number};
-use super::table::{self, ReplyFuture};
 use super::word;
 use crate::users::change::{self, Unchanged};
 use crate::users::{DEFAULT, audit, tokens};
 use bytes::Bytes;
+use gramme_commands::numbers::integer;
+use gramme_commands::table::{self};
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
+use gramme_wire::resp::Reply;
 
 /// `ACL subcommand [argument...]`.
 pub(super) fn acl<'a>(

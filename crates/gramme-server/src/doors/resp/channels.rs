@@ -3,15 +3,15 @@
 //! Each subscriber has a queue of messages, which its connection empties as fast as the client reads. If too many wait,
 //! the node disconnects the client, which then knows that it has missed some.
 
-use super::glob::Pattern;
-use super::reply::Reply;
 use super::session::sentinel::events;
 use bytes::Bytes;
+use gramme_commands::glob::Pattern;
 use gramme_core::limits::{
     CHANNEL_BYTES_MAX, SUBSCRIBER_BYTES_MAX, SUBSCRIBERS_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
 };
 use gramme_wire::outgoing::SHARED_BYTES_MIN;
 use gramme_wire::pubsub::Subject;
+use gramme_wire::resp::Reply;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

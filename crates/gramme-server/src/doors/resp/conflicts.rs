@@ -1,18 +1,18 @@
 //! GRAMME.CONFLICTS: finds the keys of a bucket that have several values. It goes through the bucket step by step, as
 //! SCAN does.
 
-use super::glob::{self, Pattern};
-use super::reply::Reply;
 use super::scope::Scope;
 use super::word;
 use crate::doors::words;
 use crate::keys::{Cursor, Listing, Turn};
 use crate::service::Service;
 use bytes::Bytes;
+use gramme_commands::glob::{self, Pattern};
 use gramme_core::View;
 use gramme_core::limits::LIST_PAGE_KEYS_MAX;
 use gramme_node::request::Listed;
 use gramme_wire::Failure;
+use gramme_wire::resp::Reply;
 
 /// Answers `GRAMME.CONFLICTS cursor [BUCKET b] [MATCH pattern] [COUNT n]` with the next cursor, and with keys and the
 /// number of values of each.

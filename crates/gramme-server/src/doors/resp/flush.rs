@@ -1,6 +1,5 @@
 //! FLUSHDB and FLUSHALL: empty databases key by key, so a large one takes a while.
 
-use super::reply::Reply;
 use super::scope::Scope;
 use super::{ShardHandle, word};
 use crate::keys::{buckets, databases};
@@ -8,6 +7,7 @@ use crate::service::{Service, of_several};
 use bytes::Bytes;
 use gramme_core::limits::DATABASES;
 use gramme_wire::Failure;
+use gramme_wire::resp::Reply;
 use std::cell::Cell;
 
 /// `FLUSHDB [ASYNC | SYNC]`.

@@ -2,7 +2,6 @@
 
 mod options;
 
-use super::reply::Reply;
 use super::word;
 use crate::keys::{KeyClient, written_at};
 use crate::metrics::{self, Op};
@@ -12,6 +11,7 @@ use bytes::Bytes;
 use gramme_core::record::{Content, tag_of};
 use gramme_core::{Context, Key, RequestId, Sibling, View};
 use gramme_node::request::{Get, Got};
+use gramme_wire::resp::Reply;
 use gramme_wire::{Done, Failure, Put, Reason};
 use options::{DEL_OPTIONS, GET_OPTIONS, Options, PUT_OPTIONS};
 

@@ -4,19 +4,19 @@
 //! its place when others are added or deleted. So any node can continue from a cursor, and SCAN finds every key that
 //! exists during the whole scan.
 
-use super::generic::type_name;
-use super::glob::{self, Pattern};
-use super::numbers::integer;
-use super::reply::Reply;
 use super::scope::Scope;
 use super::{ShardHandle, slots, word};
 use crate::keys::Listing;
 use crate::service::Service;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
+use gramme_commands::glob::{self, Pattern};
+use gramme_commands::numbers::integer;
+use gramme_commands::type_name;
 use gramme_core::collection::elements_of;
 use gramme_core::{PartitionId, Record};
 use gramme_wire::Failure;
+use gramme_wire::resp::Reply;
 use md5::{Digest, Md5};
 use std::cell::Cell;
 use std::collections::BTreeSet;

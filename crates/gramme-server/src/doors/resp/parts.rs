@@ -3,12 +3,12 @@
 
 use super::ShardHandle;
 use super::command::Command;
-use super::reply::Reply;
 use super::scope::Scope;
 use super::session::wrong_number;
-use super::table::Entry;
 use crate::service::of_several;
 use bytes::Bytes;
+use gramme_commands::table::Entry;
+use gramme_wire::resp::Reply;
 
 /// Returns whether a command runs in parts. This is possible only if the command has the same result when it runs on
 /// some of its keys first and then on the others.

@@ -1,7 +1,6 @@
 //! Runs the commands that a client has sent, several at the same time where that makes no difference.
 
 use super::command::Command;
-use super::reply::Reply;
 use super::session::{Dispatched, Session};
 use super::slow::{Began, SLOW};
 use super::waiting::Waiting;
@@ -12,6 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::join_all;
 use gramme_core::limits::{UNREAD_CLIENT_BYTES_MAX, UNREAD_PAUSE_BYTES};
 use gramme_wire::Outgoing;
+use gramme_wire::resp::Reply;
 use gramme_wire::resp::{Parser, Replies};
 use std::cell::Cell;
 use std::time::Instant;

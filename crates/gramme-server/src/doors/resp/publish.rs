@@ -1,10 +1,10 @@
 //! PUBLISH, SPUBLISH and PUBSUB: commands about the subscribers of all nodes.
 
-use super::reply::Reply;
 use super::session::{sentinel, unknown_subcommand, wrong_number};
 use super::{ShardHandle, word};
 use bytes::Bytes;
 use gramme_wire::pubsub::Subject;
+use gramme_wire::resp::Reply;
 
 /// `PUBLISH channel message` and `SPUBLISH channel message`.
 pub(super) struct Publish {

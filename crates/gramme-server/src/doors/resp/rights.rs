@@ -1,18 +1,20 @@
 //! Refuses commands for which a user lacks the right. Administrators do not come here.
 
-use super::reply::Reply;
+use super::handlers::{Handler, handler};
 use super::scope::Scope;
 use super::session::sentinel;
 use super::session::subscribe::subject_of;
-use super::table::{self, Entry, Needs, Run};
-use super::{glob, script, sort, word};
+use super::{glob, word};
 use crate::keys::databases;
 use crate::service::Service;
 use crate::users::Who;
 use crate::users::refusals::Why;
 use bytes::Bytes;
+use gramme_commands::table::{self, Entry, Needs};
+use gramme_commands::{script, sort_prefixes};
 use gramme_core::gossip::user::Right::{self, Admin, Read, Write};
 use gramme_wire::pubsub::Subject;
+use gramme_wire::resp::Reply;
 use std::net::SocketAddr;
 
 /// Returns the error for a command that the client may not run.
@@ -40,7 +42,7 @@ fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[By
     };
     let all = |right: Right| (!who.may(right)).then(|| right.as_str().to_owned());
     let of_keys = |rights: &[Right]| {
-        if let Run::Gramme(parse) = entry.run {
+        if let Some(Handler::Gramme(parse)) = handler(entry) {
             // If the arguments are wrong, the client gets the error of the command.
             let command = parse(args, scope.bucket(), service).ok()?;
             let key = command.key();
@@ -86,7 +88,7 @@ fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[By
                 let mut keys = entry.keys_among(args);
                 let source = keys.next().and_then(|key| with(Read, scope.bucket(), key));
                 let stored = || keys.find_map(|key| with(Write, scope.bucket(), key));
-                let others = || sort::prefixes(args).iter().find_map(|key| with(Read, scope.bucket(), key));
+                let others = || sort_prefixes(args).iter().find_map(|key| with(Read, scope.bucket(), key));
                 source.or_else(stored).or_else(others)
             }
             "publish" | "spublish" => with(Write, CHANNELS, &args[1]),

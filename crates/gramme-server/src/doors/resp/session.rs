@@ -10,10 +10,8 @@ pub(super) mod subscribe;
 
 use super::clients::Listed;
 use super::command::Command;
-use super::numbers::integer;
-use super::reply::Reply;
+use super::handlers::{Handler, ReplyFuture, handler};
 use super::scope::Scope;
-use super::table::{Entry, ReplyFuture, Run};
 use super::transaction::{self, Queue, Watched};
 use super::waiting::Waiting;
 use super::{ShardHandle, parts, pipeline, rights, table, word};
@@ -26,9 +24,14 @@ use crate::users::refusals::Why;
 use crate::users::{DEFAULT, Presented, Who};
 use bytes::Bytes;
 use client::{bad_name, is_name};
+use gramme_commands::errors::SHOWN_BYTES_MAX;
+pub(super) use gramme_commands::errors::{unknown_subcommand, wrong_number};
+use gramme_commands::numbers::integer;
+use gramme_commands::table::{Entry, Run};
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::DATABASES;
 use gramme_wire::Outgoing;
+use gramme_wire::resp::Reply;
 use gramme_wire::resp::Version;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -214,7 +217,7 @@ impl Session {
         {
             return Dispatched::Answered(help);
         }
-        let (entry, args, explain) = if matches!(entry.run, Run::Explain) {
+        let (entry, args, explain) = if matches!((entry.run, entry.name), (Run::Door, "gramme.explain")) {
             match table_entry(&args[1..]) {
                 Ok(explained) => (explained, &args[1..], true),
                 Err(answer) => return Dispatched::Answered(answer),
@@ -244,12 +247,12 @@ impl Session {
 
     /// Runs a command about the connection or the server.
     pub(super) async fn execute(&mut self, shard: &ShardHandle, entry: &Entry, args: &[Bytes]) -> Reply {
-        match &entry.run {
-            Run::Session(run) => run(self, shard, args),
-            Run::Connection(run) => run(self, shard, args).await,
-            Run::Server(run) => run(shard, self.scope, args).await,
-            Run::Keys(_) => parts::run(shard, self.scope, entry, args).await,
-            Run::Gramme(_) | Run::Script | Run::Publish | Run::Explain => Reply::err("syntax error"),
+        match handler(entry) {
+            Some(Handler::Session(run)) => run(self, shard, args),
+            Some(Handler::Connection(run)) => run(self, shard, args).await,
+            Some(Handler::Server(run)) => run(shard, self.scope, args).await,
+            Some(Handler::Gramme(_) | Handler::Publish | Handler::Explain) => Reply::err("syntax error"),
+            None => parts::run(shard, self.scope, entry, args).await,
         }
     }
 
@@ -389,7 +392,7 @@ impl Session {
         let text = |text: &str| Reply::Text(text.into());
         Reply::Map(vec![
             pair("server", text("gramme")),
-            pair("version", text(server::REDIS_VERSION)),
+            pair("version", text(gramme_commands::REDIS_VERSION)),
             pair("proto", Reply::Integer(version.number())),
             pair("id", Reply::Integer(self.listed.client().id)),
             pair("mode", text("standalone")),
@@ -496,20 +499,9 @@ fn unknown_command(args: &[Bytes]) -> Reply {
     Reply::err(format_args!("unknown command '{name}', with args beginning with: {beginning}{instead}"))
 }
 
-pub(super) fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Reply {
-    let shown = String::from_utf8_lossy(&subcommand[..subcommand.len().min(SHOWN_BYTES_MAX)]);
-    Reply::err(format_args!("unknown subcommand '{shown}'. Try {command} HELP."))
-}
-
-pub(super) fn wrong_number(name: &str) -> Reply {
-    Reply::err(format_args!("wrong number of arguments for '{name}' command"))
-}
-
 fn wrong_password() -> Reply {
     Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into())
 }
 
 /// The beginning of the names of all commands that Redis does not have.
 const OURS: &str = "gramme.";
-/// How many bytes of a client's command an error repeats.
-const SHOWN_BYTES_MAX: usize = 128;

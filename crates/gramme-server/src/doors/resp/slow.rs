@@ -1,12 +1,12 @@
 //! Remembers the latest slow commands, for SLOWLOG and LATENCY.
 
 use super::clients::Client;
-use super::numbers::integer;
-use super::reply::Reply;
 use super::session::{unknown_subcommand, wrong_number};
 use super::word;
 use bytes::Bytes;
+use gramme_commands::numbers::integer;
 use gramme_core::limits::{SLOW_COMMAND_MS, SLOW_COMMANDS_MAX};
+use gramme_wire::resp::Reply;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
 //! Every command is tried without a password, with a wrong one, and by a user who lacks just the right that it needs.
 //! The commands come from the table that the door uses, so that a new one without a right fails here.
 
-use super::table::{self, Entry, Needs};
 use crate::doors::tests::{ADMIN, http, node, redis, without};
+use gramme_commands::table::{self, Entry, Needs};
 use gramme_core::gossip::user::Right;
 
 /// Commands whose right depends on their arguments, each with a user who may not run it.

@@ -2,16 +2,18 @@
 //! that its client watches.
 
 use super::ShardHandle;
-use super::command::{Command, KeyCommand, failed};
-use super::reply::Reply;
+use super::command::{Command, failed};
+use super::handlers::ReplyFuture;
 use super::session::{Dispatched, Session, help};
-use super::table::{self, Entry, ReplyFuture};
-use crate::keys::{Budget, Current, Exceeded, Found, KeyClient, Refusal, TOGETHER, Turn, commit};
+use crate::keys::{Committed, Found, KeyClient, Refusal, TOGETHER, Turn, commit, current};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use gramme_commands::table::{self, Entry};
+use gramme_commands::{Budget, Exceeded, KeyCommand};
 use gramme_core::Key;
 use gramme_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX, WATCHED_KEYS_MAX};
 use gramme_node::request::Got;
+use gramme_wire::resp::Reply;
 use gramme_wire::{Failure, Reason};
 use std::collections::BTreeMap;
 
@@ -29,7 +31,7 @@ pub(super) struct Seen {
 impl Seen {
     fn of(got: &Got) -> Seen {
         let is_known = !got.record.siblings().is_empty();
-        Seen { is_there: Current::of(got).sibling().is_some(), tag: is_known.then(|| got.record.tag()) }
+        Seen { is_there: current(got).sibling().is_some(), tag: is_known.then(|| got.record.tag()) }
     }
 
     /// Returns whether somebody has written the key since it was seen, or its value has expired. `now` is what the key
@@ -228,7 +230,7 @@ impl Run<'_> {
     /// Runs the commands in order. Commands over keys that follow each other run together, and all others run one by
     /// one.
     async fn all(&mut self, session: &mut Session, commands: Vec<Vec<Bytes>>) -> Result<(), Refusal> {
-        let max = Budget::new(&self.shard.service, 0).reply_bytes_max();
+        let max = Budget::new(self.shard.service.memory.budget.buffer_bytes(usize::MAX), 0).reply_bytes_max();
         let mut turn = Turn::begin();
         for args in &commands {
             turn.step().await;
@@ -284,8 +286,8 @@ impl Run<'_> {
         let found = self.found.clone();
         let is_watched = |key: &Key| self.found.contains_key(key);
         let replied = self.replied - commands.len() * RESERVED_BYTES;
-        match commit(&client, &commands, found, &is_watched, replied).await {
-            Ok((answers, changed)) => {
+        match commit(&client, &commands, found, &is_watched, replied, None).await {
+            Ok(Committed { answers, changed, .. }) => {
                 answers.into_iter().for_each(|answer| self.add_answer(answer.unwrap_or_else(failed)));
                 self.has_written |= !changed.is_empty();
                 changed.iter().for_each(|key| _ = self.found.remove(key));

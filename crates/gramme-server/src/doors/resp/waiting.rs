@@ -3,11 +3,11 @@
 
 use super::ShardHandle;
 use super::command::Command;
-use super::reply::Reply;
 use super::slow::Began;
 use crate::peers::Delivery;
 use bytes::Bytes;
 use futures_util::future::select_all;
+use gramme_wire::resp::Reply;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Notify;

@@ -1,16 +1,16 @@
 //! Reads the options of the GRAMME commands. They have the same names and limits as the headers of the HTTP door.
 
-use crate::doors::resp::numbers::time_ms;
-use crate::doors::resp::reply::Reply;
 use crate::doors::resp::word;
 use crate::doors::words;
 use crate::service::Service;
 use bytes::Bytes;
+use gramme_commands::numbers::time_ms;
 use gramme_core::bucket::Level;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, RequestId};
 use gramme_node::request::Get;
+use gramme_wire::resp::Reply;
 use gramme_wire::{Expect, Put};
 
 /// The options behind the arguments that have fixed positions.

@@ -3,10 +3,10 @@
 use super::{Session, unknown_subcommand, word, wrong_number};
 use crate::doors::resp::ShardHandle;
 use crate::doors::resp::clients::Client;
-use crate::doors::resp::numbers::integer;
-use crate::doors::resp::reply::Reply;
 use crate::users::{DEFAULT, Users};
 use bytes::Bytes;
+use gramme_commands::numbers::integer;
+use gramme_wire::resp::Reply;
 use std::sync::Arc;
 
 impl Session {

@@ -3,15 +3,15 @@
 
 use super::sentinel::{others, parts, run_id};
 use super::{unknown_subcommand, word, wrong_number};
-use crate::doors::resp::numbers::integer;
-use crate::doors::resp::reply::Reply;
 use crate::doors::resp::scope::Scope;
 use crate::doors::resp::slots::{self, SLOTS};
 use crate::doors::resp::{ShardHandle, keyspace};
 use crate::readiness::{self, Readiness};
 use crate::service::Service;
 use bytes::Bytes;
+use gramme_commands::numbers::integer;
 use gramme_core::NodeId;
+use gramme_wire::resp::Reply;
 use std::fmt::Write as _;
 use std::ops::Range;
 

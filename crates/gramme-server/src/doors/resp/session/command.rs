@@ -1,11 +1,11 @@
 //! COMMAND: describes the commands of this door.
 
 use super::{unknown_subcommand, word, wrong_number};
-use crate::doors::resp::glob::Pattern;
-use crate::doors::resp::reply::Reply;
-use crate::doors::resp::script;
-use crate::doors::resp::table::{self, Entry, Run};
 use bytes::Bytes;
+use gramme_commands::glob::Pattern;
+use gramme_commands::script;
+use gramme_commands::table::{self, Entry, Run};
+use gramme_wire::resp::Reply;
 
 /// `COMMAND [subcommand [argument...]]`.
 pub(in crate::doors::resp) fn command(args: &[Bytes]) -> Reply {

@@ -1,6 +1,6 @@
 //! The subcommands of each command, as `HELP` lists them.
 
-use crate::doors::resp::reply::Reply;
+use gramme_wire::resp::Reply;
 
 /// Returns the answer to `HELP` behind this command, or `None` if the command has no subcommands. The name must be in
 /// lower case.

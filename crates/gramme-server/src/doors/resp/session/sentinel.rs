@@ -6,10 +6,10 @@ pub(in crate::doors::resp) mod failover;
 
 use super::{Session, unknown_subcommand, word, wrong_number};
 use crate::doors::resp::ShardHandle;
-use crate::doors::resp::reply::Reply;
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_core::NodeId;
+use gramme_wire::resp::Reply;
 
 /// `SENTINEL question [name]`.
 pub(in crate::doors::resp) async fn sentinel(service: &Service, args: &[Bytes]) -> Reply {

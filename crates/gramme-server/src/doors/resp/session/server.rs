@@ -3,8 +3,6 @@
 use super::sentinel::run_id;
 use super::{unknown_subcommand, wrong_number};
 use crate::doors::resp::figures::{Figures, Line};
-use crate::doors::resp::glob::Pattern;
-use crate::doors::resp::reply::Reply;
 use crate::doors::resp::word;
 use crate::keys::buckets;
 use crate::mailbox::Door;
@@ -12,10 +10,13 @@ use crate::memory::status_bytes;
 use crate::service::Service;
 use crate::tally::RedisTally;
 use bytes::Bytes;
+use gramme_commands::REDIS_VERSION;
+use gramme_commands::glob::Pattern;
 use gramme_core::limits::{
     DATABASES, PATTERN_BYTES_MAX, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
 use gramme_storage::Engine;
+use gramme_wire::resp::Reply;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
@@ -214,8 +215,6 @@ pub(in crate::doors::resp) fn time(service: &Service) -> Reply {
 
 /// The unit of the times in `/proc`, whatever the kernel counts in.
 const TICKS_PER_S: f64 = 100.0;
-/// The release of Redis that this door imitates, for clients that check it.
-pub(in crate::doors::resp) const REDIS_VERSION: &str = "7.2.5";
 /// The parameters that tools ask for, with the values that describe this node best.
 const PARAMETERS: [(&str, &str); 5] = [
     ("save", ""),

@@ -3,14 +3,14 @@
 use super::Session;
 use crate::doors::resp::ShardHandle;
 use crate::doors::resp::channels::Subscriber;
-use crate::doors::resp::reply::Reply;
 use crate::doors::resp::rights;
-use crate::doors::resp::table::Entry;
 use crate::doors::resp::word;
 use crate::service::Service;
 use bytes::{Buf, Bytes};
+use gramme_commands::table::Entry;
 use gramme_wire::Outgoing;
 use gramme_wire::pubsub::Subject;
+use gramme_wire::resp::Reply;
 use gramme_wire::resp::{Replies, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,13 +6,13 @@
 
 use super::events::{SDOWN, SWITCH_MASTER};
 use super::{NAMES, others, parts};
-use crate::doors::resp::reply::Reply;
 use crate::readiness;
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_core::limits::{SENTINEL_NAME_BYTES_MAX, SENTINEL_NAMES_MAX};
 use gramme_wire::pubsub::Subject;
+use gramme_wire::resp::Reply;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

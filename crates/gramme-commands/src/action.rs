@@ -1,0 +1,161 @@
+//! A command over keys whose arguments are checked, and which is ready to run on a draft.
+
+use crate::table::{Entry, Run};
+use crate::{Current, Draft, Expiry};
+use bytes::Bytes;
+use gramme_core::Key;
+use gramme_wire::resp::Reply;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub struct KeyCommand {
+    /// In the order of the arguments. `None` stands for an argument that cannot be a key: it has no value, and nothing is written to it.
+    pub(crate) keys: Rc<[Option<Key>]>,
+    pub action: Action,
+    /// Whether the command works only with strings.
+    wants_strings: bool,
+}
+
+/// Whether a command changes its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Read,
+    Write,
+    Delete,
+}
+
+/// What a command wants to know of its keys before it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Looks {
+    /// Nothing: it writes whatever the keys hold.
+    Nothing,
+    /// Whether they have values. Without locks it first runs as if they had none, which saves a read.
+    Hopes,
+    Presence,
+    Values,
+    /// Whatever it finds out while it runs, perhaps of keys that it has not named. So does a script.
+    Anything,
+}
+
+/// What a command does with its keys, once its other arguments are checked.
+pub enum Action {
+    /// Reads the only key.
+    Get,
+    /// Sets the only key, whatever it holds.
+    Set(Bytes, Expiry),
+    /// Adds to the number under the only key.
+    Add(i64),
+    /// The same as another action. If its answer is null, the client waits for so long, or for ever.
+    Wait(Option<Duration>, Box<Action>),
+    /// Whatever a function does with a draft of the keys.
+    Run { looks: Looks, access: Access, run: Box<dyn Fn(&mut Draft<'_>) -> Reply> },
+}
+
+impl Action {
+    /// Makes the action of a command that only looks at values.
+    pub(crate) fn look(run: impl Fn(&mut Draft<'_>) -> Reply + 'static) -> Action {
+        Action::Run { looks: Looks::Values, access: Access::Read, run: Box::new(run) }
+    }
+
+    /// Makes the action of a command that changes keys, and looks at their values first.
+    pub(crate) fn change(run: impl Fn(&mut Draft<'_>) -> Reply + 'static) -> Action {
+        Action::Run { looks: Looks::Values, access: Access::Write, run: Box::new(run) }
+    }
+
+    fn access(&self) -> Access {
+        match self {
+            Action::Get => Access::Read,
+            Action::Set(..) | Action::Add(_) => Access::Write,
+            Action::Wait(_, action) => action.access(),
+            Action::Run { access, .. } => *access,
+        }
+    }
+
+    fn looks(&self) -> Looks {
+        match self {
+            Action::Get => Looks::Values,
+            Action::Add(_) => Looks::Values,
+            Action::Set(..) => Looks::Nothing,
+            Action::Wait(_, action) => action.looks(),
+            Action::Run { looks, .. } => *looks,
+        }
+    }
+
+    fn run(&self, draft: &mut Draft<'_>) -> Reply {
+        match self {
+            Action::Get => value_of(draft.current(0)),
+            Action::Set(value, expiry) => {
+                draft.set(0, value.clone(), *expiry);
+                Reply::Ok
+            }
+            Action::Add(by) => draft.add(0, *by).map_or_else(Reply::err, Reply::Integer),
+            Action::Wait(_, action) => action.run(draft),
+            Action::Run { run, .. } => run(draft),
+        }
+    }
+}
+
+impl KeyCommand {
+    pub(crate) fn new(keys: Rc<[Option<Key>]>, action: Action) -> KeyCommand {
+        KeyCommand { keys, action, wants_strings: false }
+    }
+
+    /// Reads a command whose number of arguments is right. Returns `None` for a script, and for a command that is not about keys. The
+    /// error is the reply for the client.
+    pub fn parse(entry: &Entry, bucket: &str, args: &[Bytes]) -> Option<Result<KeyCommand, Reply>> {
+        let (Run::Keys(parse) | Run::Strings(parse)) = entry.run else { return None };
+        let key = |arg: &Bytes| match Key::new(bucket, arg) {
+            Ok(key) => Ok(Some(key)),
+            // The argument is empty or too long, so there is no such key.
+            Err(_) if entry.reads_or_deletes() => Ok(None),
+            Err(bad) => Err(Reply::Unsupported(bad.to_string())),
+        };
+        Some(parse(args).and_then(|action| {
+            let keys = entry.keys_among(args).map(key).collect::<Result<_, _>>()?;
+            Ok(KeyCommand { keys, action, wants_strings: matches!(entry.run, Run::Strings(_)) })
+        }))
+    }
+
+    /// Returns the keys among the arguments.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> + Clone {
+        self.keys.iter().flatten()
+    }
+
+    pub fn looks(&self) -> Looks {
+        self.action.looks()
+    }
+
+    pub fn access(&self) -> Access {
+        self.action.access()
+    }
+
+    /// Returns whether the command may change its keys.
+    pub fn writes(&self) -> bool {
+        self.access() != Access::Read
+    }
+
+    /// Returns whether the command may use keys that its arguments do not name.
+    pub fn may_use_any_key(&self) -> bool {
+        self.looks() == Looks::Anything
+    }
+
+    pub(crate) fn run(&self, draft: &mut Draft<'_>) -> Reply {
+        let is_wrong_type =
+            self.wants_strings && (0..draft.len()).any(|at| draft.current(at).kind().is_some());
+        let reply = if is_wrong_type { Reply::Error(WRONG_TYPE.into()) } else { self.action.run(draft) };
+        draft.budget.finish_command(reply.size());
+        reply
+    }
+}
+
+/// Returns the value of a key, or null if it holds no string.
+pub(crate) fn value_of(current: Current<'_>) -> Reply {
+    current.value().map_or(Reply::Null, |value| Reply::Value(value.clone()))
+}
+
+/// Returns the reply to GET.
+pub fn get_reply(current: Current<'_>) -> Reply {
+    if current.kind().is_some() { Reply::Error(WRONG_TYPE.into()) } else { value_of(current) }
+}
+
+pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";

@@ -1,0 +1,91 @@
+//! Damaged Redis commands, as far as each can be checked without a node: its arguments, and what it would make of the
+//! value that a key holds.
+
+use crate::draft::tests::{Found, draft};
+use crate::glob::{self, Pattern};
+use crate::{KeyCommand, new_sibling, table};
+use bytes::{Bytes, BytesMut};
+use gramme_core::Content;
+use gramme_damage::Samples;
+use gramme_wire::resp::Parser;
+
+const NOW_MS: u64 = 1_760_000_000_500;
+
+/// Samples whose reader may not allocate much more than they have bytes.
+fn samples<'a>(valid: &'a [Vec<u8>], words: &'a [&'a [u8]]) -> Samples<'a> {
+    let allocated = |work: &mut dyn FnMut()| allocation_counter::measure(work).bytes_total;
+    Samples { words, allocated, ..Samples::of(valid) }
+}
+
+/// Whether the arguments of a command are sound. If so, looks at what it makes of empty keys and of numbers.
+fn is_sound(args: &[Bytes]) -> bool {
+    let Some(entry) = table::find(&args[0]).filter(|entry| entry.takes(args.len())) else { return false };
+    let Some(Ok(command)) = KeyCommand::parse(entry, "default", args) else { return false };
+    let number = new_sibling(Content::Value(Bytes::from_static(b"12345")), NOW_MS - 500, 60_000);
+    let numbers: Found = command.keys().map(|key| (key.clone(), Some(number.clone()))).collect();
+    for mut found in [Found::new(), numbers] {
+        let mut draft = draft(&mut found, NOW_MS);
+        draft.run(&command, 0);
+        for change in draft.into_changes().unwrap_or_default().into_values() {
+            let expires = change.sibling.expires_ms();
+            assert!(expires.is_none_or(|at| at < u64::MAX / 2), "a time that fits everywhere");
+        }
+    }
+    true
+}
+
+#[test]
+fn damaged_commands() {
+    let valid = [
+        "SET k v EX 10 NX GET",
+        "SET k v PXAT 1760000001000 XX",
+        "GETRANGE k -3 2",
+        "EXPIRE k 100 GT",
+        "PEXPIREAT k 1760000000001 LT",
+        "GETEX k PERSIST",
+        "MSET a 1 b 2",
+        "APPEND k x",
+        "SETEX k 10 v",
+    ]
+    .map(|command| format!("{command}\r\n").into_bytes());
+    let words: [&[u8]; 14] = [
+        b" ",
+        b"-1",
+        b"0",
+        b"9223372036854775807",
+        b"-9223372036854775808",
+        b"1e400",
+        b"nan",
+        b"-inf",
+        b"70368744177664",
+        b"16777216",
+        b"EX ",
+        b"PXAT ",
+        b"0x10",
+        b"\"\\xff\"",
+    ];
+    let has_sound = |input: &[u8]| {
+        let (mut parser, mut buf) = (Parser::new(), BytesMut::from(input));
+        let mut is_taken = false;
+        while let Ok(Some(args)) = parser.next(&mut buf) {
+            is_taken |= is_sound(&args);
+        }
+        is_taken
+    };
+    samples(&valid, &words).damage(has_sound);
+    // This one may ask for a value of any size that a bucket takes.
+    Samples { words: &words, ..Samples::of(&[b"SETRANGE k 5 abc\r\n".to_vec()]) }.damage(has_sound);
+}
+
+#[test]
+fn damaged_patterns() {
+    let valid = ["a*[b-d]e?\\*", "*-*-*", "[^ab]*x"].map(|pattern| pattern.as_bytes().to_vec());
+    let key = [&b"abcdeabcdeabcde-"[..]; 8].concat();
+    samples(&valid, &[b"*", b"?", b"[", b"]", b"-", b"^", b"\\", b"*a*"]).damage(|input| {
+        let Ok(pattern) = Pattern::read(input) else { return false };
+        if pattern.matches(&key) {
+            assert!(key.starts_with(glob::prefix(input)), "every match begins as the pattern does");
+        }
+        true
+    });
+}

@@ -1,0 +1,108 @@
+//! What commands have made of one key.
+
+use bytes::Bytes;
+use gramme_core::collection::{Edit, Edits, To};
+use gramme_core::record::{Content, Sibling};
+use gramme_core::{Dot, NodeId, RequestId, Stamp};
+use gramme_wire::Reason;
+
+/// The new content of a key.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Change {
+    /// Only content, time to live, content type and metadata count. The time to live begins at the stamp.
+    pub sibling: Sibling,
+    /// Whether the bucket decides how long the value lives.
+    pub by_bucket: bool,
+    pub over: Over,
+    /// Set if the commands only add to a number, and perhaps change its time to live.
+    pub sum: Option<Sum>,
+    /// Set if the commands have changed elements of a collection.
+    pub edits: Option<(Edits, Expires)>,
+}
+
+/// Whether commands have changed the time to live of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expires {
+    AsBefore,
+    Changed,
+}
+
+/// What commands have added to a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sum {
+    pub by: i64,
+    /// Whether they have also changed its time to live.
+    pub expires: bool,
+}
+
+impl Change {
+    /// Checks the change against the largest value of its bucket and the limits of collections. Removing elements is always allowed.
+    pub fn check_size(&self, max: u64) -> Result<(), Reason> {
+        let check = |bytes: usize| match bytes as u64 {
+            bytes if bytes > max => Err(Reason::ValueTooLarge { bytes, max }),
+            _ => Ok(()),
+        };
+        let mut edits = self
+            .edits
+            .iter()
+            .flat_map(|(edits, _)| &edits.list)
+            .filter(|edit| edit.to != To::Gone)
+            .peekable();
+        let grows = edits.peek().is_some();
+        edits.try_for_each(|Edit { name, to }| match to {
+            To::Value(value) => check(name.len().max(value.len())),
+            To::Sum(_) | To::Gone => check(name.len()),
+        })?;
+        match &self.sibling.content {
+            Content::Value(value) => check(value.len()),
+            Content::Elements(elements) if grows => elements
+                .check_size()
+                .map_err(|too_large| Reason::Invalid(format!("{too_large}: remove some elements"))),
+            Content::Tombstone | Content::Elements(_) => Ok(()),
+        }
+    }
+
+    /// Whether this writes a sum or a collection, which older releases cannot read.
+    pub fn needs_numbers(&self) -> bool {
+        self.sum.is_some() || self.edits.is_some()
+    }
+
+    /// Returns whether the key loses its value or some of its elements.
+    pub fn takes_away(&self) -> bool {
+        let is_gone = |edit: &Edit| edit.to == To::Gone;
+        self.sibling.content == Content::Tombstone
+            || self.edits.as_ref().is_some_and(|(edits, _)| edits.list.iter().any(is_gone))
+    }
+}
+
+/// What a change replaces. Without locks it is the precondition of the write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Over {
+    /// Whatever the key holds.
+    Anything,
+    /// What was read. What others write meanwhile stays.
+    Found,
+    /// What was read, if the key has not changed since. Otherwise the commands run again.
+    Unchanged,
+    /// The elements that the change names, if they have not changed since, and the first is still at this index. Otherwise the commands
+    /// run again.
+    Elements(Option<i64>),
+    /// The value with this stamp by itself, with another time to live. The stamp stays. So if others write the key
+    /// meanwhile, their value is newer, and readers see it.
+    Same(Stamp),
+}
+
+/// Makes the new content of a key.
+pub fn new_sibling(content: Content, now_ms: u64, ttl_ms: u64) -> Sibling {
+    Sibling {
+        dot: Dot::default(),
+        checksum: 0,
+        content,
+        stamp: Stamp::from_ms(now_ms),
+        request: RequestId::default(),
+        author: NodeId::default(),
+        ttl_ms,
+        content_type: Bytes::new(),
+        meta: Vec::new(),
+    }
+}

@@ -1,0 +1,187 @@
+//! Reads and changes the keys of the running command, which names them by their positions.
+
+use super::{Change, Draft, Expires, Over, Sum, new_sibling};
+use crate::{Current, Expiry};
+use bytes::Bytes;
+use gramme_core::Key;
+use gramme_core::collection::Edits;
+use gramme_core::counter::{self, NoSum};
+use gramme_core::record::{Content, Sibling};
+
+impl Draft<'_> {
+    /// Returns what the commands have changed of a key, for a change that takes its place.
+    pub(super) fn take_change(&mut self, at: usize) -> Option<Change> {
+        let key = self.keys[at].clone()?;
+        self.save_for_undo(&key);
+        let change = self.changes.remove(&key);
+        self.charge_replacement(change.as_ref(), 0);
+        change
+    }
+
+    pub(super) fn change_members(
+        &mut self,
+        at: usize,
+        sibling: Sibling,
+        by_bucket: bool,
+        over: Over,
+        edits: (Edits, Expires),
+    ) {
+        self.change(at, Change { sibling, by_bucket, over, sum: None, edits: Some(edits) });
+    }
+
+    /// Returns how many keys the command has.
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Returns what the key at this position among the command's keys holds.
+    pub(crate) fn current(&self, at: usize) -> Current<'_> {
+        self.value_of(self.keys[at].as_ref())
+    }
+
+    /// Returns what another key of the same bucket holds. If the source lacks it, the commands must run again.
+    pub(crate) fn other(&mut self, name: &[u8]) -> Current<'_> {
+        let key = self.keys[0].as_ref().and_then(|known| Key::new(known.bucket(), name).ok());
+        key.iter().for_each(|key| _ = self.require(key));
+        self.value_of(key.as_ref())
+    }
+
+    fn value_of(&self, key: Option<&Key>) -> Current<'_> {
+        let changed = key.and_then(|key| self.changes.get(key)).map(|change| &change.sibling);
+        Current::new(changed.or_else(|| self.found.get(key?)?.as_ref()), self.now_ms)
+    }
+
+    /// Returns whether two positions have the same key.
+    pub(crate) fn is_same(&self, one: usize, other: usize) -> bool {
+        self.keys[one] == self.keys[other]
+    }
+
+    pub(crate) fn is_there(&self, at: usize) -> bool {
+        self.current(at).sibling().is_some()
+    }
+
+    /// Gives a key a new value.
+    pub(crate) fn set(&mut self, at: usize, value: Bytes, expiry: Expiry) {
+        let (content, ttl_ms) = (expiry.begin(value, self.now_ms), expiry.ttl_ms(self.now_ms));
+        let sibling = new_sibling(content, self.now_ms, ttl_ms.unwrap_or(self.ttl_ms));
+        self.change(
+            at,
+            Change { sibling, by_bucket: ttl_ms.is_none(), over: self.over(at), sum: None, edits: None },
+        );
+    }
+
+    /// Replaces the value of a key. Its expiry, content type and metadata stay.
+    pub(crate) fn edit(&mut self, at: usize, value: Bytes) {
+        match self.current(at).sibling().cloned() {
+            Some(held) => self.put_copy(at, &held, Content::Value(value)),
+            None => self.set(at, value, Expiry::ByBucket),
+        }
+    }
+
+    /// Adds to the number under a key, and returns the sum. Its expiry stays.
+    pub(crate) fn add(&mut self, at: usize, by: i64) -> Result<i64, NoSum> {
+        let before = match self.current(at).value() {
+            Some(value) => counter::whole(value).ok_or(NoSum::NoInteger)?,
+            None => 0,
+        };
+        let number = before.checked_add(by).ok_or(NoSum::Overflow)?;
+        let sum = match self.changed(at) {
+            None => Some(Sum { by, expires: false }),
+            Some(Change { over: Over::Same(_), sibling, .. }) => {
+                (sibling.content != Content::Tombstone).then_some(Sum { by, expires: true })
+            }
+            // A sum that needs more than 64 bits is written as a new value.
+            Some(change) => change.sum.and_then(|sum| Some(Sum { by: sum.by.checked_add(by)?, ..sum })),
+        };
+        self.edit(at, number.to_string().into());
+        if let Some(change) = self.keys[at].clone().and_then(|key| self.changes.get_mut(&key)) {
+            change.sum = sum;
+        }
+        Ok(number)
+    }
+
+    /// Gives the key at `to` the value of the one at `from`, with its expiry, content type and metadata.
+    pub(crate) fn copy(&mut self, from: usize, to: usize) {
+        if let Some(held) = self.current(from).sibling().cloned() {
+            let content = held.content.clone();
+            self.charge_copy(&content);
+            self.put_copy(to, &held, content);
+        }
+    }
+
+    fn put_copy(&mut self, at: usize, held: &Sibling, content: Content) {
+        let ttl_ms = held.expires_ms().map_or(0, |at| at.saturating_sub(self.now_ms).max(1));
+        let Sibling { content_type, meta, .. } = held.clone();
+        let new = new_sibling(content, self.now_ms, ttl_ms);
+        let sibling = Sibling { content_type, meta, ..new };
+        self.change(at, Change { sibling, by_bucket: false, over: self.over(at), sum: None, edits: None });
+    }
+
+    /// Changes how long the value of a key lives.
+    pub(crate) fn expire(&mut self, at: usize, expiry: Expiry) {
+        let Some(held) = self.current(at).sibling().cloned() else { return };
+        let before = self.take_change(at);
+        let over = before.as_ref().map_or(Over::Same(held.stamp), |change| change.over);
+        let sibling = match expiry.at(self.now_ms) {
+            Some(at) if at <= self.now_ms => new_sibling(Content::Tombstone, 0, 0),
+            Some(at) => Sibling { ttl_ms: at.saturating_sub(held.stamp.ms()).max(1), ..held },
+            None => Sibling { ttl_ms: 0, ..held },
+        };
+        let before = before.filter(|_| sibling.content != Content::Tombstone);
+        let (sum, edits) = before.map_or((None, None), |change| (change.sum, change.edits));
+        let sum = sum.map(|sum| Sum { expires: true, ..sum });
+        let edits = edits.map(|(edits, _)| (edits, Expires::Changed));
+        self.change(at, Change { sibling, by_bucket: false, over, sum, edits });
+    }
+
+    /// Deletes what a key holds, and returns whether it had a value. What others write meanwhile stays.
+    pub(crate) fn delete(&mut self, at: usize) -> bool {
+        let is_there = self.is_there(at);
+        if is_there {
+            // The deletion of a collection would take what others add meanwhile. An earlier command may have read it all.
+            let is_read = self.current(at).kind().is_some() && (self.ran > 1 || self.is_script);
+            let over = match self.changed(at).map(|change| change.over) {
+                None | Some(Over::Same(_)) if is_read => Over::Unchanged,
+                None | Some(Over::Same(_)) => Over::Found,
+                Some(over) => over,
+            };
+            self.remove(at, over);
+        }
+        is_there
+    }
+
+    /// Deletes the value of a key that the command has used. If others change it meanwhile, the command runs again.
+    pub(crate) fn take(&mut self, at: usize) {
+        if self.is_there(at) {
+            self.remove(at, self.over(at));
+        }
+    }
+
+    fn remove(&mut self, at: usize, over: Over) {
+        let sibling = new_sibling(Content::Tombstone, 0, 0);
+        self.change(at, Change { sibling, by_bucket: false, over, sum: None, edits: None });
+    }
+
+    /// Returns what a new content replaces if it depends on everything that the commands have looked at.
+    pub(super) fn over(&self, at: usize) -> Over {
+        let is_read = || self.keys[at].as_ref().is_some_and(|key| self.found.contains_key(key));
+        match self.changed(at).map(|change| change.over) {
+            Some(Over::Anything) => Over::Anything,
+            None if !self.looks && !is_read() => Over::Anything,
+            _ => Over::Unchanged,
+        }
+    }
+
+    pub(super) fn changed(&self, at: usize) -> Option<&Change> {
+        self.changes.get(self.keys[at].as_ref()?)
+    }
+
+    fn change(&mut self, at: usize, change: Change) {
+        if let Some(key) = self.keys[at].clone() {
+            self.save_for_undo(&key);
+            let bytes = change.value_bytes();
+            let replaced = self.changes.insert(key, change);
+            self.charge_replacement(replaced.as_ref(), bytes);
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Redis commands over keys, as pure code: they run on a [`Draft`], and leave replies and changes.
+//!
+//! ```text
+//! table    all commands: their arguments, keys and permissions
+//! action   a command whose arguments are checked
+//! types    the commands themselves, one file per data type
+//! script   Lua
+//! draft    what keys hold while commands run over them
+//! current  the one value that a key shows, and how long it lives
+//! ```
+//!
+//! This crate has no runtime, clock or randomness of its own. The time, a seed and the timer of scripts are arguments, so the
+//! simulator runs the same code as the server.
+#![forbid(unsafe_code)]
+
+mod action;
+mod current;
+mod decimal;
+mod draft;
+pub mod errors;
+pub mod glob;
+pub mod numbers;
+pub mod script;
+pub mod table;
+mod types;
+
+pub use action::{Access, Action, KeyCommand, Looks, WRONG_TYPE, get_reply};
+pub use current::{Current, Expiry};
+pub(crate) use draft::ReliesOn;
+pub use draft::{
+    Budget, Change, Draft, Exceeded, Expires, Interrupt, Over, Source, Sum, new_sibling, seed_of,
+};
+pub use types::generic::type_name;
+pub use types::sort::prefixes as sort_prefixes;
+
+/// The release of Redis whose behaviour and error texts these commands have.
+pub const REDIS_VERSION: &str = "7.2.5";
+
+/// Returns a word of a command in lower case, for comparisons.
+pub fn word(arg: &bytes::Bytes) -> String {
+    String::from_utf8_lossy(arg).to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod damaged;

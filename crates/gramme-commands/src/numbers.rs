@@ -1,0 +1,153 @@
+//! Reads numbers and times as Redis does.
+
+use crate::Expiry;
+use gramme_core::counter::whole;
+use gramme_wire::resp::Reply;
+
+/// Reads a whole number. A plus, leading zeros and blanks are errors.
+pub fn integer(text: &[u8]) -> Result<i64, Reply> {
+    whole(text).ok_or_else(|| Reply::err("value is not an integer or out of range"))
+}
+
+/// Reads a number that may have a fraction, or be infinite. Digits that no double can hold are errors.
+pub fn double(text: &[u8]) -> Result<f64, Reply> {
+    let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
+    let is_held = |number: &f64| {
+        let digits = text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
+        let is_zero = !digits.clone().any(|digit| (b'1'..=b'9').contains(digit));
+        let is_word = !digits.clone().any(u8::is_ascii_digit);
+        !number.is_nan() && is_zero == (*number == 0.0 || is_word) && is_word == number.is_infinite()
+    };
+    number.filter(is_held).ok_or_else(|| Reply::err("value is not a valid float"))
+}
+
+/// The ways in which a command gives a time to live.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Clock {
+    Ex,
+    Px,
+    /// Seconds since 1970.
+    ExAt,
+    /// Milliseconds since 1970.
+    PxAt,
+}
+
+impl Clock {
+    /// Returns the option of this name, which must be in lower case.
+    pub fn named(option: &str) -> Option<Clock> {
+        Some(match option {
+            "ex" => Clock::Ex,
+            "px" => Clock::Px,
+            "exat" => Clock::ExAt,
+            "pxat" => Clock::PxAt,
+            _ => return None,
+        })
+    }
+
+    /// Reads the time that a command names. It may have passed.
+    pub fn point(self, command: &str, time: &[u8]) -> Result<Point, Reply> {
+        let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
+        let ms = integer(time)?.checked_mul(factor).ok_or_else(|| bad_time(command))?;
+        check_range(command, ms.unsigned_abs())?;
+        Ok(Point { ms, from_now: matches!(self, Clock::Ex | Clock::Px) })
+    }
+
+    /// Reads how long a command lets a value live. 0 is an error.
+    pub fn expiry(self, command: &str, time: &[u8]) -> Result<Expiry, Reply> {
+        let time = integer(time)?;
+        let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
+        let ms = u64::try_from(time).ok().and_then(|time| time.checked_mul(factor));
+        let ms = ms.filter(|&ms| ms > 0).ok_or_else(|| bad_time(command))?;
+        check_range(command, ms)?;
+        Ok(match self {
+            Clock::Ex | Clock::Px => Expiry::After(ms),
+            Clock::ExAt | Clock::PxAt => Expiry::At(ms),
+        })
+    }
+}
+
+/// A time relative to 1970, or to the moment when the command runs. It may be negative.
+#[derive(Clone, Copy)]
+pub struct Point {
+    ms: i64,
+    from_now: bool,
+}
+
+impl Point {
+    /// Returns the time in milliseconds since 1970, for a command that runs at `now_ms`.
+    pub fn after(self, now_ms: u64) -> u64 {
+        let from = if self.from_now { now_ms } else { 0 };
+        from.saturating_add_signed(self.ms)
+    }
+}
+
+/// Reads the time to live behind EX or PX of a GRAMME command, in units of `factor` milliseconds. 0 means for ever. A
+/// plus and leading zeros are allowed.
+pub fn time_ms(command: &str, time: &[u8], factor: u64) -> Result<u64, Reply> {
+    let time = std::str::from_utf8(time).ok().and_then(|text| text.parse::<i64>().ok());
+    let Some(time) = time else { return Err(Reply::err("value is not an integer or out of range")) };
+    let ms = u64::try_from(time).ok().and_then(|time| time.checked_mul(factor));
+    ms.filter(|&ms| ms < TIME_MS_MAX).ok_or_else(|| bad_time(command))
+}
+
+/// Refuses a time that is too far away. Redis refuses only those that overflow 64 bits.
+fn check_range(command: &str, ms: u64) -> Result<(), Reply> {
+    match ms {
+        ..TIME_MS_MAX => Ok(()),
+        _ if ms > i64::MAX as u64 - TIME_MS_MAX => Err(bad_time(command)),
+        _ => Err(Reply::Unsupported(format!(
+            "invalid expire time in '{command}' command: at most 2,200 years"
+        ))),
+    }
+}
+
+/// Returns the error for a time that is out of range.
+fn bad_time(command: &str) -> Reply {
+    Reply::err(format_args!("invalid expire time in '{command}' command"))
+}
+
+/// The longest time to live. The sum of a longer one and a stamp would exceed the range of stamps.
+const TIME_MS_MAX: u64 = 1 << 46;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gramme_wire::resp::double_text;
+
+    #[test]
+    fn numbers_are_read_as_redis_reads_them() {
+        for (text, number) in [("0", 0), ("-1", -1), ("10", 10), ("-9223372036854775808", i64::MIN)] {
+            assert_eq!(integer(text.as_bytes()), Ok(number), "{text}");
+        }
+        for text in ["", "-", "+1", "01", "-0", "1 ", "0x1", "1.0", "9223372036854775808"] {
+            assert!(integer(text.as_bytes()).is_err(), "{text}");
+        }
+        for (text, number) in [("+1.5", 1.5), ("-Inf", f64::NEG_INFINITY), ("0e9", 0.0), (".5e1", 5.0)] {
+            assert_eq!(double(text.as_bytes()), Ok(number), "{text}");
+        }
+        for text in ["", " 1", "nan", "1e400", "1e-400", "0x1", "e5"] {
+            assert!(double(text.as_bytes()).is_err(), "{text}");
+        }
+    }
+
+    /// The texts are those of redis-server 7.2.
+    #[test]
+    fn numbers_with_fractions_are_printed_as_redis_prints_them() {
+        for (number, text) in [
+            (-0.0, "0"),
+            (1e17, "100000000000000000"),
+            (f64::NEG_INFINITY, "-inf"),
+            (0.1 + 0.2, "0.30000000000000004"),
+            (1797947468.25, "1797947468.25"),
+            (1797947468.3148053, "1.7979474683148053e+9"),
+            (-1.5e-5, "-0.000015"),
+            (1e-7, "1e-7"),
+            (1.25e-9, "1.25e-9"),
+            (0.0001234567890123, "1.234567890123e-4"),
+            (-1.5e300, "-1.5e+300"),
+            (12345678901234567000.0, "12345678901234567000"),
+        ] {
+            assert_eq!(double_text(number), text);
+        }
+    }
+}

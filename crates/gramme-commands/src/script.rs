@@ -1,0 +1,88 @@
+//! Scripts: EVAL, EVALSHA and their read-only forms.
+//!
+//! A script is one command over keys. What it calls runs on the draft of that command, so it reads its own writes, and nothing is
+//! stored before it ends. It may use keys that it has not declared. It may run several times, and only its last run counts.
+//!
+//! A script that fails as it would in Redis keeps its earlier writes. One that fails on a limit or a missing feature of Gramme is aborted
+//! and changes nothing, since its author could not expect it to stop there.
+
+mod cache;
+mod calls;
+mod convert;
+mod lua;
+mod watchdog;
+
+use crate::numbers::integer;
+use crate::table::Entry;
+use crate::{Access, Action, Draft, Interrupt, KeyCommand, Looks};
+use bytes::Bytes;
+pub use cache::{ScriptCache, Text};
+use calls::Rules;
+use gramme_core::Key;
+use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
+use gramme_wire::resp::Reply;
+use lua::Script;
+use std::rc::Rc;
+use watchdog::Abort;
+pub use watchdog::{Meter, Timer};
+
+/// The limits of one run of a script.
+#[derive(Clone, Copy)]
+pub struct Limits {
+    /// Processor time, in milliseconds.
+    pub time_ms: u64,
+    /// The elements that one of its commands may visit. Nothing interrupts a command.
+    pub visits_max: usize,
+    pub meter: Meter,
+}
+
+/// Returns the keys that a script names. The error is the answer for the client.
+pub fn keys_among(args: &[Bytes]) -> Result<&[Bytes], Reply> {
+    let count = integer(&args[2])?;
+    let rest = &args[3..];
+    match usize::try_from(count) {
+        Ok(count) if count <= rest.len() => Ok(&rest[..count]),
+        Ok(_) => Err(Reply::err("Number of keys can't be greater than number of args")),
+        Err(_) => Err(Reply::err("Number of keys can't be negative")),
+    }
+}
+
+/// Reads `EVAL script numkeys key... arg...` or one of its kin. With `declared_only` the script may use no other keys than it declares.
+pub fn parse(
+    entry: &Entry,
+    args: &[Bytes],
+    text: Text,
+    bucket: &'static str,
+    declared_only: bool,
+) -> Result<KeyCommand, Reply> {
+    let keys = keys_among(args)?.to_vec();
+    let arguments = args[3 + keys.len()..].to_vec();
+    let key = |arg: &Bytes| Key::new(bucket, arg).map(Some).map_err(Reply::err);
+    let declared: Rc<[Option<Key>]> = keys.iter().map(key).collect::<Result<_, _>>()?;
+    let rules =
+        Rules { bucket, reads_only: !entry.writes(), declared_only: declared_only.then(|| declared.clone()) };
+    let script = Script { text: text.source, name: text.name, keys, arguments };
+    let run = Box::new(move |draft: &mut Draft<'_>| run(&script, &rules, draft));
+    let access = if entry.writes() { Access::Write } else { Access::Read };
+    Ok(KeyCommand::new(declared, Action::Run { looks: Looks::Anything, access, run }))
+}
+
+/// Runs a script once. If it is aborted, the draft is left as it was.
+fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
+    let (limits, seed) = (draft.script_limits, draft.random());
+    let pending_max = draft.pending_bytes() + SCRIPT_MEMORY_BYTES_MAX;
+    draft.begin_undo();
+    let mut call = |words: &[Bytes]| {
+        let reply = rules.call(draft, words)?;
+        if draft.pending_bytes() > pending_max { Err(Abort::Memory) } else { Ok(reply) }
+    };
+    let result = lua::run(script, seed, (limits.meter)(limits.time_ms), &mut call);
+    match &result {
+        Ok(_) => draft.keep_changes(),
+        Err(_) => draft.undo(),
+    }
+    if result == Err(Abort::Time) {
+        draft.interrupt(Interrupt::ScriptLimit);
+    }
+    result.unwrap_or_else(|abort| abort.reply(limits.time_ms))
+}

@@ -1,0 +1,51 @@
+//! Remembers the texts of scripts by their SHA-1.
+
+use super::lua::sha1;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The text of a script.
+#[derive(Clone, Debug)]
+pub struct Text {
+    pub source: Bytes,
+    /// The SHA-1 of the source, in hexadecimal digits.
+    pub name: String,
+}
+
+impl Text {
+    pub fn new(source: Bytes) -> Text {
+        Text { name: sha1(&source), source }
+    }
+}
+
+#[derive(Default)]
+pub struct ScriptCache {
+    sources: BTreeMap<String, Bytes>,
+    /// Their names, oldest first.
+    order: VecDeque<String>,
+    bytes: usize,
+}
+
+impl ScriptCache {
+    pub fn find(&self, name: &str) -> Option<Text> {
+        self.sources.get(name).map(|source| Text { source: source.clone(), name: name.to_owned() })
+    }
+
+    /// Remembers a script, and forgets the oldest ones if there are too many. Their clients send them again.
+    pub fn keep(&mut self, text: &Text) {
+        if self.sources.contains_key(&text.name) {
+            return;
+        }
+        self.sources.insert(text.name.clone(), Bytes::copy_from_slice(&text.source));
+        self.order.push_back(text.name.clone());
+        self.bytes += text.source.len();
+        while self.bytes > SCRIPT_BYTES_MAX || self.order.len() > SCRIPTS_MAX {
+            let Some(oldest) = self.order.pop_front() else { break };
+            self.bytes -= self.sources.remove(&oldest).map_or(0, |source| source.len());
+        }
+    }
+}
+
+/// How many scripts a cache remembers, and how many bytes they may have together.
+const SCRIPTS_MAX: usize = 10_000;
+const SCRIPT_BYTES_MAX: usize = 16 << 20;

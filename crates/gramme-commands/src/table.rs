@@ -1,0 +1,205 @@
+//! The table of all commands: how each is checked and run, how COMMAND describes it, how it behaves in a cluster, and
+//! what docs/redis.md says of it. A new command needs a row in `table/rows.rs` and a function.
+
+#[cfg(test)]
+mod manual;
+mod places;
+mod refused;
+mod rows;
+
+use crate::Action;
+use bytes::Bytes;
+use gramme_core::gossip::user::Right;
+use gramme_wire::resp::Reply;
+use places::Places;
+use std::sync::LazyLock;
+
+pub struct Entry {
+    /// The name, in lower case.
+    pub name: &'static str,
+    /// The number of arguments, including the name. If it is negative, the command takes at least so many.
+    arity: i64,
+    flags: &'static [&'static str],
+    keys: Places,
+    /// What a client must be allowed to do.
+    pub needs: Needs,
+    group: &'static str,
+    since: &'static str,
+    summary: &'static str,
+    /// How far the answer can be relied on while several nodes work on one key, or cannot reach each other.
+    meaning: Meaning,
+    /// The differences from Redis; may be empty.
+    differs: &'static str,
+    pub run: Run,
+}
+
+/// What a client must be allowed to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// Nothing, beyond being a user.
+    Nothing,
+    Keys(&'static [Right]),
+    Database(Right),
+    All(Right),
+    /// It depends on the arguments: the door looks at them.
+    Arguments,
+}
+
+/// How far an answer can be relied on in a cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meaning {
+    /// As many nodes have answered as R and W say.
+    Exact,
+    /// The first home of the key that can be reached runs these commands, one after the other.
+    OneHome,
+    /// Other nodes may change keys in the middle of the command, or the answer is an estimate.
+    BestEffort,
+    /// The command concerns only this node or this connection.
+    ThisNode,
+}
+
+/// Checks the arguments of a command that are no keys. The error is the reply for the client.
+pub type Parse = fn(&[Bytes]) -> Result<Action, Reply>;
+
+/// The ways in which commands run.
+#[derive(Clone, Copy)]
+pub enum Run {
+    /// Runs on keys of the connection's database.
+    Keys(Parse),
+    /// The same, but replies WRONGTYPE if a key holds a collection.
+    Strings(Parse),
+    /// Runs a script, which names its keys among its arguments.
+    Script,
+    /// The door runs it, since it is about the connection, the node or a whole database.
+    Door,
+}
+
+/// Returns all commands, in order of name.
+pub fn all() -> &'static [&'static Entry] {
+    static SORTED: LazyLock<Vec<&'static Entry>> = LazyLock::new(|| {
+        let mut all: Vec<&Entry> = rows::ROWS.iter().collect();
+        all.sort_unstable_by_key(|entry| entry.name);
+        all
+    });
+    &SORTED
+}
+
+/// Returns the command with this name, in upper or lower case.
+pub fn find(name: &[u8]) -> Option<&'static Entry> {
+    let all = all();
+    let lower = || name.iter().map(u8::to_ascii_lowercase);
+    all.binary_search_by(|entry| entry.name.bytes().cmp(lower())).ok().map(|at| all[at])
+}
+
+/// Returns what to use instead of a Redis command that this door does not have.
+pub fn instead_of(name: &str) -> Option<&'static str> {
+    let named = |names: &&str| names.split(' ').any(|one| one.eq_ignore_ascii_case(name));
+    refused::REFUSED.iter().find(|(names, _)| named(names)).map(|(_, instead)| *instead)
+}
+
+impl Entry {
+    /// Returns whether the command takes so many arguments.
+    pub fn takes(&self, args: usize) -> bool {
+        let args = args as i64;
+        if self.arity < 0 { args >= -self.arity } else { args == self.arity }
+    }
+
+    /// Returns whether a client may use the command before it has authenticated.
+    pub fn needs_no_auth(&self) -> bool {
+        self.flags.contains(&"no_auth")
+    }
+
+    /// Returns whether the arguments may hold a password, which no log may show.
+    pub fn may_hold_password(&self) -> bool {
+        self.needs_no_auth() || self.name == "acl"
+    }
+
+    /// Returns whether Redis would put the command into this category.
+    pub fn is_of(&self, category: &str) -> bool {
+        match category {
+            "read" => self.flags.contains(&"readonly"),
+            "write" => self.writes(),
+            "fast" => self.flags.contains(&"fast"),
+            "slow" => !self.flags.contains(&"fast"),
+            "keyspace" => self.group == "generic",
+            "transaction" => self.group == "transactions",
+            "sortedset" => self.group == "sorted-set",
+            group => self.group == group,
+        }
+    }
+
+    /// Returns whether the command may change stored data.
+    pub fn writes(&self) -> bool {
+        self.flags.contains(&"write")
+    }
+
+    /// Returns whether a key that cannot exist is no error, since the command only reads or deletes.
+    pub fn reads_or_deletes(&self) -> bool {
+        self.flags.contains(&"readonly") || matches!(self.name, "del" | "unlink")
+    }
+
+    pub fn has_keys(&self) -> bool {
+        self.keys != Places::Nowhere
+    }
+
+    /// Returns whether the command uses the database of its connection.
+    pub fn needs_database(&self) -> bool {
+        self.has_keys()
+            || matches!(self.run, Run::Script)
+            || matches!(self.group, "generic" | "gramme")
+            || matches!(self.name, "dbsize" | "flushdb" | "exec")
+    }
+
+    /// Returns whether the command is refused between MULTI and EXEC.
+    pub fn is_alone(&self) -> bool {
+        self.flags.contains(&"no_multi")
+    }
+
+    /// Returns the arguments that are keys, in their order.
+    pub fn keys_among<'a>(&self, args: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> {
+        self.keys.among(args)
+    }
+
+    /// Returns the description that COMMAND and COMMAND INFO give.
+    pub fn described(&self) -> Reply {
+        let (first, last, step) = self.keys.told();
+        let flags = self.flags.iter().map(|&flag| Reply::Simple(flag)).collect();
+        Reply::Array(vec![
+            Reply::Text(self.name.into()),
+            Reply::Integer(self.arity),
+            Reply::Set(flags),
+            Reply::Integer(first),
+            Reply::Integer(last),
+            Reply::Integer(step),
+            Reply::Set(Vec::new()),
+            Reply::Array(Vec::new()),
+            Reply::Array(Vec::new()),
+            Reply::Array(Vec::new()),
+        ])
+    }
+
+    /// Returns the description that COMMAND DOCS gives. Fields that Redis does not have come last.
+    pub fn documented(&self) -> (Reply, Reply) {
+        let pair = |name: &str, value: &str| (Reply::Text(name.into()), Reply::Text(value.into()));
+        let mut docs =
+            vec![pair("summary", self.summary), pair("since", self.since), pair("group", self.group)];
+        if self.meaning == Meaning::BestEffort {
+            docs.push(pair("across_nodes", self.meaning.text()));
+        }
+        if !self.differs.is_empty() {
+            docs.push(pair("differs", self.differs));
+        }
+        (Reply::Text(self.name.into()), Reply::Map(docs))
+    }
+}
+
+impl Meaning {
+    fn text(self) -> &'static str {
+        match self {
+            Meaning::Exact => "exact",
+            Meaning::OneHome => "one home",
+            Meaning::BestEffort => "best effort",
+            Meaning::ThisNode => "this node",
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Where a command has its keys among its arguments.
+
+use crate::numbers::integer;
+use crate::word;
+use bytes::Bytes;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Places {
+    Nowhere,
+    /// The first, the last (negative: from the end) and the step.
+    At(i64, i64, i64),
+    /// Behind their number, which stands here.
+    Counted(usize),
+    /// A key to write, the number of those to read, and these.
+    Stored,
+    /// Behind the word STREAMS, with as many ids behind them.
+    Streams,
+    /// First, and behind the option STORE.
+    Sorted,
+}
+
+impl Places {
+    /// Returns the first and the last position and the step, as COMMAND gives them.
+    pub(super) fn told(self) -> (i64, i64, i64) {
+        match self {
+            Places::At(first, last, step) => (first, last, step),
+            Places::Stored | Places::Sorted => (1, 1, 1),
+            Places::Nowhere | Places::Counted(_) | Places::Streams => (0, 0, 0),
+        }
+    }
+
+    /// Returns the keys, in their order. If their number is wrong there are none, and the command is going to refuse it.
+    pub(super) fn among(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> {
+        let counted = |at: usize| {
+            let count = args
+                .get(at)
+                .and_then(|count| integer(count).ok())
+                .and_then(|count| usize::try_from(count).ok());
+            count.and_then(|count| args.get(at + 1..)?.get(..count)).unwrap_or_default()
+        };
+        let (one, others, step) = match self {
+            Places::Nowhere => (None, &[][..], 1),
+            Places::At(first, last, step) => {
+                let last = if last < 0 { args.len() as i64 + last } else { last };
+                (None, args.get(first as usize..=last as usize).unwrap_or_default(), step)
+            }
+            Places::Counted(at) => (None, counted(at), 1),
+            Places::Streams => {
+                let at = args.iter().position(|word| word.eq_ignore_ascii_case(b"streams"));
+                let behind = at.map_or(&[][..], |at| &args[at + 1..]);
+                (None, &behind[..behind.len() / 2], 1)
+            }
+            Places::Stored => (args.get(1).filter(|_| !counted(2).is_empty()), counted(2), 1),
+            Places::Sorted => (args.get(1), stored(args), 1),
+        };
+        one.into_iter().chain(others.iter().step_by(step as usize))
+    }
+}
+
+/// Returns the key in which SORT stores its result.
+fn stored(args: &[Bytes]) -> &[Bytes] {
+    let (mut at, mut found) = (2, &[][..]);
+    while let Some(option) = args.get(at) {
+        at += match &*word(option) {
+            "store" => {
+                found = args.get(at + 1..at + 2).unwrap_or_default();
+                2
+            }
+            "by" | "get" => 2,
+            "limit" => 3,
+            _ => 1,
+        };
+    }
+    found
+}

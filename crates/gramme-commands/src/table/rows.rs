@@ -1,0 +1,397 @@
+//! The rows of the table, in the order in which the manual shows them.
+
+use super::Meaning::{self, BestEffort, Exact, OneHome, ThisNode};
+use super::Run::{Door, Keys, Script, Strings};
+use super::{Entry, Needs, Places, Run};
+use crate::types::sorted_sets::{ranges, unions};
+use crate::types::{blocking, expiry, generic, hashes, lists, sets, sort, sorted_sets, streams, strings};
+use gramme_core::gossip::user::Right::{Admin, Metrics, Read, Write};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Entry] = &[
+    row("get", 2, READ_FAST, (ONE, READS), ("string", "1.0.0", "Returns the string value of a key."),
+        (Exact, ""), Strings(strings::get)),
+    row("strlen", 2, READ_FAST, (ONE, READS), ("string", "2.2.0", "Returns the length of a string value."),
+        (Exact, ""), Strings(strings::strlen)),
+    row("getrange", 4, READ, (ONE, READS), ("string", "2.4.0", "Returns a part of a string value."),
+        (Exact, ""), Strings(strings::getrange)),
+    row("substr", 4, READ, (ONE, READS), ("string", "1.0.0", "Returns a part of a string value."),
+        (Exact, ""), Strings(strings::getrange)),
+    row("getbit", 3, READ_FAST, (ONE, READS), ("bitmap", "2.2.0", "Returns a bit of a string value."),
+        (Exact, ""), Strings(strings::getbit)),
+    row("exists", -2, READ_FAST, (ALL, READS), ("generic", "1.0.0", "Determines whether one or more keys exist."),
+        (Exact, ""), Keys(generic::exists)),
+    row("touch", -2, READ_FAST, (ALL, READS), ("generic", "3.2.1", "Returns how many of the keys exist."),
+        (Exact, ""), Keys(generic::exists)),
+    row("ttl", 2, READ_FAST, (ONE, READS), ("generic", "1.0.0", "Returns the seconds that a key has left."),
+        (Exact, ""), Keys(expiry::ttl)),
+    row("pttl", 2, READ_FAST, (ONE, READS), ("generic", "2.6.0", "Returns the milliseconds that a key has left."),
+        (Exact, ""), Keys(expiry::pttl)),
+    row("expiretime", 2, READ_FAST, (ONE, READS), ("generic", "7.0.0", "Returns when a key expires, in seconds since 1970."),
+        (Exact, ""), Keys(expiry::expiretime)),
+    row("pexpiretime", 2, READ_FAST, (ONE, READS), ("generic", "7.0.0", "Returns when a key expires, in milliseconds since 1970."),
+        (Exact, ""), Keys(expiry::pexpiretime)),
+    row("type", 2, READ_FAST, (ONE, READS), ("generic", "1.0.0", "Returns the type of a key: string or none."),
+        (Exact, ""), Keys(generic::kind)),
+    row("object", -2, READ, (SECOND, READS), ("generic", "2.2.3", "Returns how Redis would keep a value."),
+        (Exact, "ENCODING, as of a value that has just been set."), Keys(generic::object)),
+    row("memory", -2, READ, (SECOND, READS), ("server", "4.0.0", "Estimates the bytes that a key takes."),
+        (Exact, "USAGE, as one node stores the key."), Keys(generic::memory)),
+    row("mget", -2, READ_FAST, (ALL, READS), ("string", "1.0.0", "Returns the string values of one or more keys."),
+        (Exact, "The values together may have 64 MiB."), Keys(strings::mget)),
+
+    row("set", -3, WRITE, (ONE, Needs::Arguments), ("string", "1.0.0", "Sets the string value of a key, ignoring its type."),
+        (Exact, "With NX, XX, GET or KEEPTTL one home decides. Without them it may not replace a counter or a collection whole; see Numbers."), Keys(strings::set)),
+    row("setex", 4, WRITE, (ONE, WRITES), ("string", "2.0.0", "Sets the string value and the time to live of a key."),
+        (Exact, ""), Keys(strings::setex)),
+    row("psetex", 4, WRITE, (ONE, WRITES), ("string", "2.6.0", "Sets the string value of a key and its time to live in milliseconds."),
+        (Exact, ""), Keys(strings::psetex)),
+    row("mset", -3, WRITE, (PAIRS, WRITES), ("string", "1.0.1", "Sets the string values of one or more keys, each for itself."),
+        (Exact, "Each key for itself: not atomic. If it fails, some may have been set."), Keys(strings::mset)),
+    row("del", -2, &["write"], (ALL, WRITES), ("generic", "1.0.0", "Deletes one or more keys."),
+        (Exact, DELETES), Keys(generic::del)),
+    row("unlink", -2, &["write", "fast"], (ALL, WRITES), ("generic", "4.0.0", "Deletes one or more keys."),
+        (Exact, DELETES), Keys(generic::del)),
+
+    row("expire", -3, &["write", "fast"], (ONE, WRITES), ("generic", "1.0.0", "Sets the time to live of a key in seconds."),
+        (Exact, EXTENDS), Keys(expiry::expire)),
+    row("pexpire", -3, &["write", "fast"], (ONE, WRITES), ("generic", "2.6.0", "Sets the time to live of a key in milliseconds."),
+        (Exact, EXTENDS), Keys(expiry::pexpire)),
+    row("expireat", -3, &["write", "fast"], (ONE, WRITES), ("generic", "1.2.0", "Sets when a key expires, in seconds since 1970."),
+        (Exact, EXTENDS), Keys(expiry::expireat)),
+    row("pexpireat", -3, &["write", "fast"], (ONE, WRITES), ("generic", "2.6.0", "Sets when a key expires, in milliseconds since 1970."),
+        (Exact, EXTENDS), Keys(expiry::pexpireat)),
+    row("persist", 2, &["write", "fast"], (ONE, WRITES), ("generic", "2.2.0", "Removes the time to live of a key."),
+        (Exact, EXTENDS), Keys(expiry::persist)),
+    row("getex", -2, &["write", "fast"], (ONE, BOTH), ("string", "6.2.0", "Returns the string value of a key, and sets its time to live."),
+        (Exact, EXTENDS), Strings(strings::getex)),
+
+    row("incr", 2, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Adds one to the number under a key."),
+        (Exact, ADDS), Strings(strings::incr)),
+    row("decr", 2, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Subtracts one from the number under a key."),
+        (Exact, ADDS), Strings(strings::decr)),
+    row("incrby", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Adds to the number under a key."),
+        (Exact, ADDS), Strings(strings::incrby)),
+    row("decrby", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Subtracts from the number under a key."),
+        (Exact, ADDS), Strings(strings::decrby)),
+    row("incrbyfloat", 3, WRITE_FAST, (ONE, BOTH), ("string", "2.6.0", "Adds to the number under a key, which may have a fraction."),
+        (OneHome, "0.1 and 0.2 make 0.3. Redis rounds numbers of more than 19 digits, and Gramme none. Hexadecimal numbers must be whole."), Strings(strings::incrbyfloat)),
+    row("setnx", 3, WRITE_FAST, (ONE, WRITES), ("string", "1.0.0", "Sets the string value of a key that does not exist."),
+        (OneHome, ""), Keys(strings::setnx)),
+    row("getset", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Sets the string value of a key, and returns the one before."),
+        (OneHome, ""), Strings(strings::getset)),
+    row("getdel", 2, &["write", "fast"], (ONE, BOTH), ("string", "6.2.0", "Deletes a key, and returns its string value."),
+        (OneHome, ""), Strings(strings::getdel)),
+    row("append", 3, WRITE_FAST, (ONE, WRITES), ("string", "2.0.0", "Appends to the string value of a key."),
+        (OneHome, ""), Strings(strings::append)),
+    row("setrange", 4, WRITE, (ONE, WRITES), ("string", "2.2.0", "Overwrites a part of a string value."),
+        (OneHome, ""), Strings(strings::setrange)),
+    row("msetnx", -3, WRITE, (PAIRS, WRITES), ("string", "1.0.1", "Sets the string values of one or more keys if none of them exists."),
+        (BestEffort, "Not atomic: another client may see some of the keys, and see them go, if one of them is taken meanwhile."),
+        Keys(strings::msetnx)),
+    row("hset", -4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets fields of a hash."), (Exact, MERGES), Keys(hashes::hset)),
+    row("hmset", -4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets fields of a hash."), (Exact, MERGES), Keys(hashes::hmset)),
+    row("hdel", -3, &["write", "fast"], (ONE, BOTH), ("hash", "2.0.0", "Removes fields of a hash."), (Exact, MERGES), Keys(hashes::hdel)),
+    row("sadd", -3, WRITE_FAST, (ONE, BOTH), ("set", "1.0.0", "Adds members to a set."), (Exact, MERGES), Keys(sets::sadd)),
+    row("srem", -3, &["write", "fast"], (ONE, BOTH), ("set", "1.0.0", "Removes members of a set."), (Exact, MERGES), Keys(sets::srem)),
+    row("hget", 3, READ_FAST, (ONE, READS), ("hash", "2.0.0", "Returns the value of a field."), (Exact, SORTED), Keys(hashes::hget)),
+    row("hmget", -3, READ_FAST, (ONE, READS), ("hash", "2.0.0", "Returns the values of fields."), (Exact, SORTED), Keys(hashes::hmget)),
+    row("hgetall", 2, READ, (ONE, READS), ("hash", "2.0.0", "Returns all fields and values."), (Exact, SORTED), Keys(hashes::hgetall)),
+    row("hkeys", 2, READ, (ONE, READS), ("hash", "2.0.0", "Returns all fields."), (Exact, SORTED), Keys(hashes::hkeys)),
+    row("hvals", 2, READ, (ONE, READS), ("hash", "2.0.0", "Returns all values."), (Exact, SORTED), Keys(hashes::hvals)),
+    row("hlen", 2, READ_FAST, (ONE, READS), ("hash", "2.0.0", "Returns the number of fields."), (Exact, SORTED), Keys(hashes::hlen)),
+    row("hexists", 3, READ_FAST, (ONE, READS), ("hash", "2.0.0", "Determines whether a field exists."), (Exact, SORTED), Keys(hashes::hexists)),
+    row("hstrlen", 3, READ_FAST, (ONE, READS), ("hash", "3.2.0", "Returns the length of a field's value."), (Exact, SORTED), Keys(hashes::hstrlen)),
+    row("hrandfield", -2, READ, (ONE, READS), ("hash", "6.2.0", "Returns random fields of a hash."), (Exact, SORTED), Keys(hashes::hrandfield)),
+    row("smembers", 2, READ, (ONE, READS), ("set", "1.0.0", "Returns all members of a set."), (Exact, SORTED), Keys(sets::smembers)),
+    row("scard", 2, READ_FAST, (ONE, READS), ("set", "1.0.0", "Returns the number of members."), (Exact, SORTED), Keys(sets::scard)),
+    row("sismember", 3, READ_FAST, (ONE, READS), ("set", "1.0.0", "Determines whether a set has a member."), (Exact, SORTED), Keys(sets::sismember)),
+    row("smismember", -3, READ_FAST, (ONE, READS), ("set", "6.2.0", "Determines which members a set has."), (Exact, SORTED), Keys(sets::smismember)),
+    row("srandmember", -2, READ, (ONE, READS), ("set", "1.0.0", "Returns random members of a set."), (Exact, SORTED), Keys(sets::srandmember)),
+    row("sintercard", -3, READ_COUNTED, (COUNTED, READS), ("set", "7.0.0", "Counts the members that all sets have."), (Exact, SORTED), Keys(sets::sintercard)),
+    row("sinter", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members that all sets have."), (Exact, SORTED), Keys(sets::sinter)),
+    row("sunion", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members of all sets."), (Exact, SORTED), Keys(sets::sunion)),
+    row("sdiff", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members that only the first set has."), (Exact, SORTED), Keys(sets::sdiff)),
+    row("hscan", -3, READ, (ONE, READS), ("hash", "2.8.0", "Goes through the fields of a hash."), (Exact, SCANS), Keys(hashes::hscan)),
+    row("sscan", -3, READ, (ONE, READS), ("set", "2.8.0", "Goes through the members of a set."), (Exact, SCANS), Keys(sets::sscan)),
+    row("zscan", -3, READ, (ONE, READS), ("sorted-set", "2.8.0", "Goes through the members of a sorted set."), (Exact, SCANS), Keys(sorted_sets::zscan)),
+    row("hsetnx", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets a field that does not exist."), (OneHome, ""), Keys(hashes::hsetnx)),
+    row("hincrby", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Adds to the number in a field."), (OneHome, ""), Keys(hashes::hincrby)),
+    row("hincrbyfloat", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.6.0", "Adds to the number in a field, which may have a fraction."), (OneHome, ""), Keys(hashes::hincrbyfloat)),
+    row("spop", -2, &["write", "fast"], (ONE, BOTH), ("set", "1.0.0", "Removes random members, and returns them."), (OneHome, ""), Keys(sets::spop)),
+    row("smove", 4, &["write", "fast"], (PAIR, BOTH), ("set", "1.0.0", "Moves a member from one set to another."), (BestEffort, MOVES_MEMBER), Keys(sets::smove)),
+    row("sinterstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members that all sets have."), (BestEffort, STORES), Keys(sets::sinterstore)),
+    row("sunionstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members of all sets."), (BestEffort, STORES), Keys(sets::sunionstore)),
+    row("sdiffstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members that only the first set has."), (BestEffort, STORES), Keys(sets::sdiffstore)),
+
+    row("zrem", -3, &["write", "fast"], (ONE, BOTH), ("sorted-set", "1.2.0", "Removes members of a sorted set."), (Exact, MERGES), Keys(sorted_sets::zrem)),
+    row("zadd", -4, WRITE_FAST, (ONE, BOTH), ("sorted-set", "1.2.0", "Adds members to a sorted set, or changes their scores."), (Exact, CHOOSES), Keys(sorted_sets::zadd)),
+    row("zcard", 2, READ_FAST, (ONE, READS), ("sorted-set", "1.2.0", "Returns the number of members of a sorted set."), (Exact, ""), Keys(sorted_sets::zcard)),
+    row("zscore", 3, READ_FAST, (ONE, READS), ("sorted-set", "1.2.0", "Returns the score of a member."), (Exact, ""), Keys(sorted_sets::zscore)),
+    row("zmscore", -3, READ_FAST, (ONE, READS), ("sorted-set", "6.2.0", "Returns the scores of members."), (Exact, ""), Keys(sorted_sets::zmscore)),
+    row("zrank", -3, READ_FAST, (ONE, READS), ("sorted-set", "2.0.0", "Returns the place of a member in the order of scores."), (Exact, ""), Keys(sorted_sets::zrank)),
+    row("zrevrank", -3, READ_FAST, (ONE, READS), ("sorted-set", "2.0.0", "Returns the place of a member in the order of scores, from the highest."), (Exact, ""), Keys(sorted_sets::zrevrank)),
+    row("zcount", 4, READ_FAST, (ONE, READS), ("sorted-set", "2.0.0", "Counts the members in a range of scores."), (Exact, ""), Keys(ranges::zcount)),
+    row("zlexcount", 4, READ_FAST, (ONE, READS), ("sorted-set", "2.8.9", "Counts the members in a range of names."), (Exact, ""), Keys(ranges::zlexcount)),
+    row("zrange", -4, READ, (ONE, READS), ("sorted-set", "1.2.0", "Returns the members in a range of places, scores or names."), (Exact, ""), Keys(ranges::zrange)),
+    row("zrevrange", -4, READ, (ONE, READS), ("sorted-set", "1.2.0", "Returns the members in a range of places, from the highest score."), (Exact, ""), Keys(ranges::zrevrange)),
+    row("zrangebyscore", -4, READ, (ONE, READS), ("sorted-set", "1.0.5", "Returns the members in a range of scores."), (Exact, ""), Keys(ranges::zrangebyscore)),
+    row("zrevrangebyscore", -4, READ, (ONE, READS), ("sorted-set", "2.2.0", "Returns the members in a range of scores, from the highest."), (Exact, ""), Keys(ranges::zrevrangebyscore)),
+    row("zrangebylex", -4, READ, (ONE, READS), ("sorted-set", "2.8.9", "Returns the members in a range of names."), (Exact, ""), Keys(ranges::zrangebylex)),
+    row("zrevrangebylex", -4, READ, (ONE, READS), ("sorted-set", "2.8.9", "Returns the members in a range of names, from the last."), (Exact, ""), Keys(ranges::zrevrangebylex)),
+    row("zrandmember", -2, READ, (ONE, READS), ("sorted-set", "6.2.0", "Returns random members of a sorted set."), (Exact, ""), Keys(sorted_sets::zrandmember)),
+    row("zunion", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members of all sorted sets."), (Exact, ""), Keys(unions::zunion)),
+    row("zinter", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members that all sorted sets have."), (Exact, ""), Keys(unions::zinter)),
+    row("zdiff", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members that only the first sorted set has."), (Exact, ""), Keys(unions::zdiff)),
+    row("zintercard", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "7.0.0", "Counts the members that all sorted sets have."), (Exact, ""), Keys(unions::zintercard)),
+    row("zincrby", 4, WRITE_FAST, (ONE, BOTH), ("sorted-set", "1.2.0", "Adds to the score of a member."), (OneHome, SUMS), Keys(sorted_sets::zincrby)),
+    row("zpopmin", -2, &["write", "fast"], (ONE, BOTH), ("sorted-set", "5.0.0", "Removes the members with the lowest scores, and returns them."), (OneHome, ""), Keys(sorted_sets::zpopmin)),
+    row("zpopmax", -2, &["write", "fast"], (ONE, BOTH), ("sorted-set", "5.0.0", "Removes the members with the highest scores, and returns them."), (OneHome, ""), Keys(sorted_sets::zpopmax)),
+    row("zremrangebyrank", 4, &["write"], (ONE, BOTH), ("sorted-set", "2.0.0", "Removes the members in a range of places."), (OneHome, ""), Keys(ranges::zremrangebyrank)),
+    row("zremrangebyscore", 4, &["write"], (ONE, BOTH), ("sorted-set", "1.2.0", "Removes the members in a range of scores."), (OneHome, ""), Keys(ranges::zremrangebyscore)),
+    row("zremrangebylex", 4, &["write"], (ONE, BOTH), ("sorted-set", "2.8.9", "Removes the members in a range of names."), (OneHome, ""), Keys(ranges::zremrangebylex)),
+    row("zmpop", -4, &["write", "movablekeys"], (COUNTED, BOTH), ("sorted-set", "7.0.0", "Removes members of the first sorted set that has any, and returns them."), (BestEffort, STORES), Keys(sorted_sets::zmpop)),
+    row("zrangestore", -5, WRITE, (PAIR, BOTH), ("sorted-set", "6.2.0", "Stores the members in a range of places, scores or names."), (BestEffort, STORES), Keys(ranges::zrangestore)),
+    row("zunionstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "2.0.0", "Stores the members of all sorted sets."), (BestEffort, STORES), Keys(unions::zunionstore)),
+    row("zinterstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "2.0.0", "Stores the members that all sorted sets have."), (BestEffort, STORES), Keys(unions::zinterstore)),
+    row("zdiffstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "6.2.0", "Stores the members that only the first sorted set has."), (BestEffort, STORES), Keys(unions::zdiffstore)),
+
+    row("lpush", -3, WRITE_FAST, (ONE, BOTH), ("list", "1.0.0", "Adds items to the left end of a list."), (Exact, JOINS), Keys(lists::lpush)),
+    row("rpush", -3, WRITE_FAST, (ONE, BOTH), ("list", "1.0.0", "Adds items to the right end of a list."), (Exact, JOINS), Keys(lists::rpush)),
+    row("llen", 2, READ_FAST, (ONE, READS), ("list", "1.0.0", "Returns the number of items."), (Exact, ""), Keys(lists::llen)),
+    row("lrange", 4, READ, (ONE, READS), ("list", "1.0.0", "Returns the items between two positions."), (Exact, ""), Keys(lists::lrange)),
+    row("lindex", 3, READ, (ONE, READS), ("list", "1.0.0", "Returns the item at a position."), (Exact, ""), Keys(lists::lindex)),
+    row("lpos", -3, READ, (ONE, READS), ("list", "6.0.6", "Returns the positions of equal items."), (Exact, ""), Keys(lists::lpos)),
+    row("lpushx", -3, WRITE_FAST, (ONE, BOTH), ("list", "2.2.0", "Adds items to the left end of a list that exists."), (OneHome, ""), Keys(lists::lpushx)),
+    row("rpushx", -3, WRITE_FAST, (ONE, BOTH), ("list", "2.2.0", "Adds items to the right end of a list that exists."), (OneHome, ""), Keys(lists::rpushx)),
+    row("lpop", -2, &["write", "fast"], (ONE, BOTH), ("list", "1.0.0", "Removes items from the left end of a list, and returns them."), (OneHome, ""), Keys(lists::lpop)),
+    row("rpop", -2, &["write", "fast"], (ONE, BOTH), ("list", "1.0.0", "Removes items from the right end of a list, and returns them."), (OneHome, ""), Keys(lists::rpop)),
+    row("lset", 4, WRITE, (ONE, BOTH), ("list", "1.0.0", "Replaces the item at a position."), (OneHome, ""), Keys(lists::lset)),
+    row("linsert", 5, WRITE, (ONE, BOTH), ("list", "2.2.0", "Inserts an item before or after another one."), (OneHome, ""), Keys(lists::linsert)),
+    row("lrem", 4, &["write"], (ONE, BOTH), ("list", "1.0.0", "Removes equal items."), (OneHome, ""), Keys(lists::lrem)),
+    row("ltrim", 4, &["write"], (ONE, BOTH), ("list", "1.0.0", "Removes the items that are not between two positions."), (OneHome, ""), Keys(lists::ltrim)),
+    row("lmpop", -4, &["write", "movablekeys"], (COUNTED, BOTH), ("list", "7.0.0", "Removes items from the first list that has any, and returns them."), (OneHome, ""), Keys(lists::lmpop)),
+    row("lmove", 5, WRITE, (PAIR, BOTH), ("list", "6.2.0", "Moves an item from an end of a list to an end of another."), (BestEffort, MOVES), Keys(lists::lmove)),
+    row("rpoplpush", 3, WRITE, (PAIR, BOTH), ("list", "1.2.0", "Moves the last item of a list to the left end of another."), (BestEffort, MOVES), Keys(lists::rpoplpush)),
+
+    row("blpop", -3, BLOCKING, (TIMED, BOTH), ("list", "2.0.0", "Waits for an item at the left end of one of the lists, and removes it."), (OneHome, WAITS), Keys(blocking::blpop)),
+    row("brpop", -3, BLOCKING, (TIMED, BOTH), ("list", "2.0.0", "Waits for an item at the right end of one of the lists, and removes it."), (OneHome, WAITS), Keys(blocking::brpop)),
+    row("blmpop", -5, &["write", "blocking", "movablekeys"], (TIMED_COUNTED, BOTH), ("list", "7.0.0", "Waits for items in one of the lists, and removes them."), (OneHome, WAITS), Keys(blocking::blmpop)),
+    row("bzpopmin", -3, BLOCKING, (TIMED, BOTH), ("sorted-set", "5.0.0", "Waits for a member of one of the sorted sets, and removes the one with the lowest score."), (OneHome, WAITS), Keys(blocking::bzpopmin)),
+    row("bzpopmax", -3, BLOCKING, (TIMED, BOTH), ("sorted-set", "5.0.0", "Waits for a member of one of the sorted sets, and removes the one with the highest score."), (OneHome, WAITS), Keys(blocking::bzpopmax)),
+    row("bzmpop", -5, &["write", "blocking", "movablekeys"], (TIMED_COUNTED, BOTH), ("sorted-set", "7.0.0", "Waits for members of one of the sorted sets, and removes them."), (OneHome, WAITS), Keys(blocking::bzmpop)),
+    row("blmove", 6, BLOCKING, (PAIR, BOTH), ("list", "6.2.0", "Waits for an item at an end of a list, and moves it to an end of another."), (BestEffort, MOVES), Keys(blocking::blmove)),
+    row("brpoplpush", 4, BLOCKING, (PAIR, BOTH), ("list", "2.2.0", "Waits for the last item of a list, and moves it to the left end of another."), (BestEffort, MOVES), Keys(blocking::brpoplpush)),
+
+    row("xadd", -5, WRITE_FAST, (ONE, BOTH), ("stream", "5.0.0", "Adds an entry to a stream, and returns its id."), (OneHome, APPENDS), Keys(streams::xadd)),
+    row("xtrim", -4, &["write"], (ONE, BOTH), ("stream", "5.0.0", "Removes the first entries of a stream."), (OneHome, TRIMS), Keys(streams::xtrim)),
+    row("xdel", -3, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Removes entries of a stream."), (OneHome, ""), Keys(streams::xdel)),
+    row("xlen", 2, READ_FAST, (ONE, READS), ("stream", "5.0.0", "Returns the number of entries of a stream."), (Exact, ""), Keys(streams::xlen)),
+    row("xrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids."), (Exact, ""), Keys(streams::xrange)),
+    row("xrevrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids, from the last."), (Exact, ""), Keys(streams::xrevrange)),
+    row("xread", -4, READ_COUNTED, (Places::Streams, READS), ("stream", "5.0.0", "Returns the entries behind the given ids."), (Exact, ""), Keys(streams::xread)),
+    row("xinfo", -2, READ, (SECOND, READS), ("stream", "5.0.0", "Describes a stream."), (Exact, "STREAM, without FULL, and without figures of how Redis stores it."), Keys(streams::xinfo)),
+
+    row("sort_ro", -2, &["readonly", "movablekeys"], (ONE, Needs::Arguments), ("generic", "7.0.0", "Sorts the elements of a list, a set or a sorted set."), (Exact, SORTS), Keys(sort::sort_ro)),
+    row("sort", -2, &["write", "denyoom", "movablekeys"], (Places::Sorted, Needs::Arguments), ("generic", "1.0.0", "Sorts the elements of a list, a set or a sorted set, and may store them."), (Exact, SORTS), Keys(sort::sort)),
+
+    row("rename", 3, &["write"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key, and overwrites the new one."),
+        (BestEffort, COPIES), Keys(generic::rename)),
+    row("renamenx", 3, &["write", "fast"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key if the new one does not exist."),
+        (BestEffort, COPIES), Keys(generic::renamenx)),
+    row("copy", -3, WRITE, (PAIR, BOTH), ("generic", "6.2.0", "Copies the value of a key to a new key."),
+        (BestEffort, "Within a database."), Keys(generic::copy)),
+    row("flushdb", -1, &["write"], (NONE, Needs::Database(Write)), ("server", "1.0.0", "Removes all keys from the database."),
+        (Exact, FLUSHES), Door),
+    row("flushall", -1, &["write"], (NONE, Needs::All(Write)), ("server", "1.0.0", "Removes all keys from all databases."),
+        (Exact, FLUSHES), Door),
+    row("scan", -2, READ, (NONE, Needs::Arguments), ("generic", "2.8.0", "Goes through the keys of the database."),
+        (Exact, "Any node can go on from a cursor. A call may answer more keys than COUNT, each of them once in a scan."), Door),
+    row("keys", 2, READ, (NONE, Needs::Arguments), ("generic", "1.0.0", "Returns all keys that match a pattern."),
+        (Exact, "The keys together may have 64 MiB, counting 64 bytes more for each."), Door),
+    row("randomkey", 1, READ, (NONE, Needs::Database(Read)), ("generic", "1.0.0", "Returns a random key."),
+        (Exact, "Not every key is equally likely."), Door),
+    row("dbsize", 1, READ, (NONE, Needs::Database(Read)), ("server", "1.0.0", "Returns the number of keys in the database, counted or estimated."),
+        (BestEffort, "Exact up to 10,000 keys (but for what changes meanwhile); beyond, an estimate from some of the partitions, within a few percent."), Door),
+
+    row("multi", 1, QUEUES, (NONE, FREE), ("transactions", "1.2.0", "Starts a transaction: the commands that follow are queued."),
+        (BestEffort, TRANSACTIONS), Door),
+    row("exec", 1, QUEUES, (NONE, FREE), ("transactions", "1.2.0", "Runs all commands of a transaction."),
+        (BestEffort, TRANSACTIONS), Door),
+    row("discard", 1, QUEUES, (NONE, FREE), ("transactions", "2.0.0", "Discards a transaction."),
+        (BestEffort, TRANSACTIONS), Door),
+    row("watch", -2, QUEUES, (ALL, READS), ("transactions", "2.2.0", "Has the next EXEC do nothing if one of the keys has changed by then."),
+        (BestEffort, TRANSACTIONS), Door),
+    row("unwatch", 1, QUEUES, (NONE, FREE), ("transactions", "2.2.0", "Forgets the watched keys."),
+        (BestEffort, TRANSACTIONS), Door),
+
+    row("eval", -3, SCRIPTS, (NONE, Needs::Arguments), ("scripting", "2.6.0", "Runs a Lua script."),
+        (BestEffort, RUNS), Script),
+    row("evalsha", -3, SCRIPTS, (NONE, Needs::Arguments), ("scripting", "2.6.0", "Runs a Lua script that the node remembers."),
+        (BestEffort, RUNS), Script),
+    row("eval_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a Lua script that only reads."),
+        (BestEffort, RUNS), Script),
+    row("evalsha_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a Lua script that the node remembers and that only reads."),
+        (BestEffort, RUNS), Script),
+    row("script", -2, &["noscript"], (NONE, FREE), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
+        (ThisNode, "LOAD, EXISTS, FLUSH and KILL. Each node remembers scripts for itself; clients send a script again if a node does not know it. FLUSH needs the permission to write the whole database."), Door),
+
+    row("ping", -1, &["fast"], (NONE, FREE), ("connection", "1.0.0", "Returns the server's liveliness response."),
+        (ThisNode, "An error that begins with LOADING until the node can serve."), Door),
+    row("echo", 2, ALWAYS_FAST, (NONE, FREE), ("connection", "1.0.0", "Returns the given string."),
+        (ThisNode, ""), Door),
+    row("quit", -1, BEFORE_AUTH, (NONE, FREE), ("connection", "1.0.0", "Closes the connection."),
+        (ThisNode, ""), Door),
+    row("reset", 1, BEFORE_AUTH, (NONE, FREE), ("connection", "6.2.0", "Resets the connection."),
+        (ThisNode, ""), Door),
+    row("auth", -2, BEFORE_AUTH, (NONE, FREE), ("connection", "1.0.0", "Authenticates the connection."),
+        (ThisNode, ""), Door),
+    row("acl", -2, ALWAYS, (NONE, Needs::Arguments), ("server", "6.0.0", "A container for commands about users."),
+        (ThisNode, "WHOAMI, USERS, LIST, GETUSER, SETUSER, DELUSER, CAT and GENPASS; see users.md."), Door),
+    row("select", 2, ALWAYS_FAST, (NONE, Needs::Arguments), ("connection", "1.0.0", "Changes the selected database."),
+        (ThisNode, "0 to 15; see Databases."), Door),
+    row("hello", -1, BEFORE_AUTH, (NONE, FREE), ("connection", "6.0.0", "Handshakes with the server."),
+        (ThisNode, "It says `server gramme`."), Door),
+    row("client", -2, &[], (NONE, Needs::Arguments), ("connection", "2.4.0", "A container for client connection commands."),
+        (ThisNode, "ID, INFO, LIST, KILL, GETNAME, SETNAME, SETINFO, NO-EVICT and NO-TOUCH."), Door),
+    row("command", -1, ALWAYS, (NONE, FREE), ("server", "2.8.13", "Returns detailed information about all commands."),
+        (ThisNode, "COUNT, LIST, INFO, DOCS and GETKEYS, of the commands in this table."), Door),
+    row("config", -2, &[], (NONE, Needs::All(Metrics)), ("server", "2.0.0", "A container for server configuration commands."),
+        (ThisNode, "GET, of save, appendonly, databases, maxmemory, maxmemory-policy, timeout, replica-read-only, slowlog-log-slower-than, slowlog-max-len and proto-max-bulk-len."), Door),
+    row("info", -1, ALWAYS, (NONE, FREE), ("server", "1.0.0", "Returns information and statistics about the server."),
+        (ThisNode, "`redis_version:7.2.5`, `server_name:gramme`, and a section Gramme. Its Keyspace has the keys as DBSIZE counts them, up to some seconds ago. After a start it is empty until the node has counted them once."), Door),
+    row("slowlog", -2, ALWAYS, (NONE, Needs::All(Admin)), ("server", "2.2.12", "A container for slow log commands."),
+        (ThisNode, "The last 128 commands that took 100 ms or longer."), Door),
+    row("latency", -2, ALWAYS, (NONE, Needs::All(Metrics)), ("server", "2.8.13", "A container for latency diagnostics commands."),
+        (ThisNode, "LATEST, HISTORY and RESET, of the same commands."), Door),
+
+    row("time", 1, ALWAYS_FAST, (NONE, FREE), ("server", "2.6.0", "Returns the time."),
+        (ThisNode, "The time of the cluster, in whole milliseconds."), Door),
+    row("sentinel", -2, ALWAYS, (NONE, FREE), ("server", "2.8.4", "Tells which node to use."),
+        (ThisNode, "MASTERS, MASTER, GET-MASTER-ADDR-BY-NAME, SENTINELS, REPLICAS, SLAVES, CKQUORUM and MYID; see When a node dies."), Door),
+    row("cluster", -2, &[], (NONE, Needs::Arguments), ("cluster", "3.0.0", "Tells clients in cluster mode where the nodes are."),
+        (ThisNode, "SLOTS, SHARDS, NODES, INFO, MYID, MYSHARDID, KEYSLOT, COUNTKEYSINSLOT, REPLICAS, SLAVES and LINKS; see Cluster mode."), Door),
+    row("readonly", 1, ALWAYS_FAST, (NONE, FREE), ("cluster", "3.0.0", "Changes nothing: every node answers every key."),
+        (ThisNode, ANSWERS_ALL), Door),
+    row("readwrite", 1, ALWAYS_FAST, (NONE, FREE), ("cluster", "3.0.0", "Changes nothing: every node answers every key."),
+        (ThisNode, ANSWERS_ALL), Door),
+    row("asking", 1, &["fast"], (NONE, FREE), ("cluster", "3.0.0", "Changes nothing: every node answers every key."),
+        (ThisNode, ANSWERS_ALL), Door),
+    row("role", 1, ALWAYS_FAST, (NONE, FREE), ("server", "2.8.12", "Returns the replication role: a master."),
+        (ThisNode, ""), Door),
+
+    row("publish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Sends a message to the subscribers of a channel at all nodes."),
+        (BestEffort, PUBLISHES), Door),
+    row("spublish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Sends a message to those who have subscribed to a channel with SSUBSCRIBE."),
+        (BestEffort, PUBLISHES), Door),
+    row("subscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Listens for messages of channels."),
+        (BestEffort, HEARS), Door),
+    row("psubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Listens for messages of all channels that match patterns."),
+        (BestEffort, HEARS), Door),
+    row("ssubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Listens for messages that SPUBLISH sends."),
+        (BestEffort, HEARS), Door),
+    row("unsubscribe", -1, LISTENS, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels."),
+        (BestEffort, HEARS), Door),
+    row("punsubscribe", -1, LISTENS, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels that match patterns."),
+        (BestEffort, HEARS), Door),
+    row("sunsubscribe", -1, LISTENS, (NONE, FREE), ("pubsub", "7.0.0", "Stops listening to channels of SPUBLISH."),
+        (BestEffort, HEARS), Door),
+    row("pubsub", -2, &["pubsub", "loading", "stale"], (NONE, Needs::Arguments), ("pubsub", "2.8.0", "Tells who has subscribed to what, at all nodes."),
+        (BestEffort, "CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB, of all nodes that answer within 100 ms."), Door),
+
+    row("gramme.get", -2, READ_FAST, (ONE, READS), ("gramme", OWN, "Returns all siblings of a key with their context."),
+        (Exact, ""), Door),
+    row("gramme.put", -3, WRITE, (ONE, WRITES), ("gramme", OWN, "Writes a value in the place of what a context covers, and returns the new context."),
+        (Exact, ""), Door),
+    row("gramme.resolve", -5, WRITE, (ONE, WRITES), ("gramme", OWN, "Writes the one value that reconciles the siblings of a context."),
+        (Exact, ""), Door),
+    row("gramme.del", -2, &["write"], (ONE, WRITES), ("gramme", OWN, "Deletes what a context covers, or what is there, and returns the new context."),
+        (Exact, ""), Door),
+    row("gramme.conflicts", -2, READ, (NONE, Needs::Arguments), ("gramme", OWN, "Goes through the keys of a bucket that have several values."),
+        (Exact, ""), Door),
+    row("gramme.buckets", 1, READ, (NONE, Needs::All(Read)), ("gramme", OWN, "Returns the names of all buckets."),
+        (Exact, ""), Door),
+    row("gramme.explain", -2, &["write"], (NONE, Needs::Arguments), ("gramme", OWN, "Runs a command over keys, and returns its answer with the steps it took."),
+        (Exact, ""), Door),
+    row("gramme.consistency", -1, &["fast"], (NONE, FREE), ("gramme", OWN, "Chooses how many nodes answer this connection: one, quorum, all, a number, or default."),
+        (ThisNode, ""), Door),
+];
+
+const fn row(
+    name: &'static str,
+    arity: i64,
+    flags: &'static [&'static str],
+    (keys, needs): (Places, Needs),
+    (group, since, summary): (&'static str, &'static str, &'static str),
+    (meaning, differs): (Meaning, &'static str),
+    run: Run,
+) -> Entry {
+    Entry { name, arity, flags, keys, needs, group, since, summary, meaning, differs, run }
+}
+
+const READ: &[&str] = &["readonly"];
+const WAITS: &str = "While a home fails or is silent, two clients may get one item; see Queues.";
+const MERGES: &str = "Changes of different elements on both sides of a network partition all stay; see Collections. The count is no claim: racing clients can each get 1.";
+const JOINS: &str = "Items that are added on two sides of a cut all stay; see Lists.";
+const SORTS: &str = "ALPHA sorts by bytes, whatever the language. Each key for itself: not atomic.";
+const MOVES: &str =
+    "Not atomic: concurrent clients can double or lose an item, also on a healthy cluster; see Lists.";
+const MOVES_MEMBER: &str =
+    "Not atomic: concurrent clients can double or lose a member, also on a healthy cluster.";
+const SCANS: &str = "Any node can go on from a cursor; see Scans of collections.";
+const SORTED: &str = "Elements come in the order of their bytes.";
+const CHOOSES: &str = "Changes of different members on both sides of a network partition all stay. With NX, XX, GT, LT or INCR one home decides. Without them the count is no claim: racing clients can each get 1.";
+const SUMS: &str = "Whole numbers that clients add on two sides of a cut all count.";
+const APPENDS: &str = "The number in the id of `*` begins at random; see Streams.";
+const TRIMS: &str = "With `~` it removes as many as without, up to LIMIT or 10,000 entries.";
+const STORES: &str = "Each key for itself: not atomic.";
+const SCRIPTS: &[&str] = &["write", "denyoom", "noscript", "movablekeys"];
+const SCRIPTS_THAT_READ: &[&str] = &["readonly", "noscript", "movablekeys"];
+const RUNS: &str = "Not atomic over several keys, nor with DEL or PEXPIRE of a string: concurrent clients can lose and double writes, also on a healthy cluster; see Scripts.";
+const BLOCKING: &[&str] = &["write", "blocking"];
+const READ_COUNTED: &[&str] = &["readonly", "movablekeys"];
+const READ_FAST: &[&str] = &["readonly", "fast"];
+const WRITE: &[&str] = &["write", "denyoom"];
+const WRITE_FAST: &[&str] = &["write", "denyoom", "fast"];
+const ALWAYS: &[&str] = &["loading", "stale"];
+const ALWAYS_FAST: &[&str] = &["loading", "stale", "fast"];
+const BEFORE_AUTH: &[&str] = &["noscript", "loading", "stale", "fast", "no_auth"];
+
+const LISTENS: &[&str] = &["pubsub", "noscript", "loading", "stale", "no_multi"];
+const QUEUES: &[&str] = &["noscript", "loading", "stale", "fast"];
+
+const FREE: Needs = Needs::Nothing;
+const READS: Needs = Needs::Keys(&[Read]);
+const WRITES: Needs = Needs::Keys(&[Write]);
+/// For commands that write, and also return values.
+const BOTH: Needs = Needs::Keys(&[Read, Write]);
+
+const NONE: Places = Places::Nowhere;
+const ONE: Places = Places::At(1, 1, 1);
+const ALL: Places = Places::At(1, -1, 1);
+const SECOND: Places = Places::At(2, 2, 1);
+/// Behind their number.
+const COUNTED: Places = Places::Counted(1);
+/// Behind the keys stands a time.
+const TIMED: Places = Places::At(1, -2, 1);
+/// Before the number of the keys stands a time.
+const TIMED_COUNTED: Places = Places::Counted(2);
+/// A destination, and the others behind their number.
+const STORED: Places = Places::Stored;
+const PAIR: Places = Places::At(1, 2, 1);
+const PAIRS: Places = Places::At(1, -1, 2);
+
+const PUBLISHES: &str =
+    "Answers how many clients of all nodes got the message, as far as nodes say so within 100 ms.";
+const HEARS: &str = "At most once, as in Redis; see Messages.";
+const ANSWERS_ALL: &str = "Changes nothing: every node answers every key.";
+const ADDS: &str = "Each addition counts once, also if nodes add that cannot reach each other; see Numbers.";
+const EXTENDS: &str =
+    "The value stays as it is. If another node takes a SET of the key meanwhile, the SET shows.";
+const TRANSACTIONS: &str = "Neither isolated nor all or nothing: concurrent clients can lose and double writes, also on a healthy cluster; see Transactions.";
+const COPIES: &str = "Not atomic: the new key is written first, and then the old one deleted. Concurrent clients can double or lose a value, also on a healthy cluster.";
+const FLUSHES: &str = "Key by key: a large database takes longer than some clients wait, and goes on if they hang up. What is set meanwhile may stay. If some keys cannot be deleted, the error says how many were.";
+const DELETES: &str = "Each key is read, and deleted if it is there. A SET at the same moment can be deleted with it. The count is no claim: racing clients can each get 1.";
+
+/// The value of `since` for the commands that Redis does not have.
+const OWN: &str = env!("CARGO_PKG_VERSION");

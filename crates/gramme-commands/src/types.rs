@@ -1,0 +1,14 @@
+//! The commands over keys, one file per data type. Each function checks the arguments that are no keys, and returns an
+//! [`Action`](crate::Action): what to do with the keys on a draft.
+
+pub(crate) mod blocking;
+pub(crate) mod collections;
+pub(crate) mod expiry;
+pub(crate) mod generic;
+pub(crate) mod hashes;
+pub(crate) mod lists;
+pub(crate) mod sets;
+pub(crate) mod sort;
+pub(crate) mod sorted_sets;
+pub(crate) mod streams;
+pub(crate) mod strings;

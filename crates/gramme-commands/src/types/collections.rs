@@ -1,0 +1,137 @@
+//! What the commands of all collections share.
+
+pub(crate) mod joins;
+mod scan;
+
+use crate::Access;
+use crate::action::{Action, WRONG_TYPE};
+use crate::numbers::integer;
+use crate::word;
+use crate::{Draft, Looks, ReliesOn};
+use bytes::Bytes;
+use gramme_core::collection::{Edit, Elements, Kind, To, Unchanged};
+use gramme_core::limits::VISIT_BYTES;
+use gramme_wire::resp::Reply;
+pub(crate) use scan::scan;
+use std::collections::BTreeSet;
+
+/// Makes the action of a command that only reads collections.
+pub(crate) fn look(run: impl Fn(&Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
+    Action::look(move |draft| run(draft).unwrap_or_else(|refusal| refusal))
+}
+
+/// Makes the action of a command that changes a hash or a set.
+pub(crate) fn change(run: impl Fn(&mut Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
+    let run = move |draft: &mut Draft<'_>| run(draft).unwrap_or_else(|refusal| refusal);
+    Action::Run { looks: Looks::Values, access: Access::Write, run: Box::new(run) }
+}
+
+/// Returns the answer if a command cannot change a collection.
+pub(crate) fn unchanged(why: Unchanged) -> Reply {
+    match why {
+        Unchanged::WrongKind => Reply::Error(WRONG_TYPE.into()),
+        Unchanged::NoSum(no_sum) => Reply::err(no_sum),
+    }
+}
+
+/// Removes elements, and answers how many were there.
+pub(crate) fn remove(draft: &mut Draft<'_>, kind: Kind, names: &[Bytes]) -> Result<Reply, Reply> {
+    let before = draft.members(0, kind).map_err(unchanged)?;
+    let there = names.iter().filter(|name| before.contains(name));
+    let list: Vec<Edit> = there.map(|name| Edit { name: name.clone(), to: To::Gone }).collect();
+    if list.is_empty() {
+        return Ok(Reply::Integer(0));
+    }
+    draft.edit_members(0, kind, list, ReliesOn::Nothing).map_err(unchanged)?;
+    let left = draft.members(0, kind).map_err(unchanged)?;
+    Ok(Reply::Integer((before.len() - left.len()) as i64))
+}
+
+/// Reads `key [count [option]]`, the arguments of a command that chooses elements at random.
+pub(crate) fn random(args: &[Bytes], option: &str) -> Result<(Option<i64>, bool), Reply> {
+    let count = args.get(2).map(|count| integer(count)).transpose()?;
+    if count == Some(i64::MIN) {
+        let most = i64::MAX;
+        return Err(Reply::err(format_args!("value is out of range, value must between -{most} and {most}")));
+    }
+    match args.get(3..).unwrap_or_default() {
+        [] => Ok((count, false)),
+        [given] if word(given) == option => match count {
+            Some(count) if count.unsigned_abs() > i64::MAX as u64 / 2 => {
+                Err(Reply::err("value is out of range"))
+            }
+            _ => Ok((count, true)),
+        },
+        _ => Err(Reply::err("syntax error")),
+    }
+}
+
+/// Returns the names of so many elements, chosen at random. If the count is negative, they may come several times.
+pub(crate) fn some_of(draft: &Draft<'_>, members: &Elements, count: i64) -> Result<Vec<Bytes>, Reply> {
+    let (all, budget) = (members.len(), &draft.budget);
+    let below = |end: usize| (draft.random() % end as u64) as usize;
+    let name = |place| members.at(place).map(|(name, _)| name);
+    if count < 0 {
+        let count = if all == 0 { 0 } else { count.unsigned_abs() as usize };
+        budget.check_result(count)?;
+        budget.visit(count)?;
+        let taken: Vec<Bytes> = (0..count).filter_map(|_| name(below(all))).collect();
+        // Callers look the names up again, and one long name may be there many times.
+        budget.visit(taken.iter().map(|name| name.len() / VISIT_BYTES).sum())?;
+        return Ok(taken);
+    }
+    budget.visit(all.min(count as usize))?;
+    let mut chosen = BTreeSet::new();
+    // Each step chooses among one place more, and takes the new place if the chosen one is taken (Floyd).
+    for last in all - all.min(count as usize)..all {
+        let place = below(last + 1);
+        chosen.insert(if chosen.contains(&place) { last } else { place });
+    }
+    let mut taken: Vec<Bytes> = chosen.into_iter().filter_map(name).collect();
+    for at in (1..taken.len()).rev() {
+        taken.swap(at, below(at + 1));
+    }
+    Ok(taken)
+}
+
+/// Reads `[LIMIT limit]`: up to where a command counts. 0 means that it counts all.
+pub(crate) fn most(options: &[Bytes]) -> Result<usize, Reply> {
+    let mut most = 0;
+    for option in options.chunks(2) {
+        let [name, limit] = option else { return Err(Reply::err("syntax error")) };
+        if word(name) != "limit" {
+            return Err(Reply::err("syntax error"));
+        }
+        let limit = integer(limit).ok().and_then(|limit| usize::try_from(limit).ok());
+        most = limit.ok_or_else(|| Reply::err("LIMIT can't be negative"))?;
+    }
+    Ok(if most == 0 { usize::MAX } else { most })
+}
+
+/// Reads a number that is at least `min`. `error` is the answer to any other.
+pub(crate) fn count_of(text: &[u8], min: usize, error: &str) -> Result<usize, Reply> {
+    let count = integer(text).ok().and_then(|count| usize::try_from(count).ok());
+    count.filter(|&count| count >= min).ok_or_else(|| Reply::err(error))
+}
+
+/// Reads `numkeys key [key...] end [COUNT count]`. `read` tells what the end is.
+pub(crate) fn of_several<E>(
+    args: &[Bytes],
+    read: impl Fn(&Bytes) -> Result<E, Reply>,
+) -> Result<(Vec<Bytes>, E, usize), Reply> {
+    let syntax = || Reply::err("syntax error");
+    let keys = count_of(&args[0], 1, "numkeys should be greater than 0")?;
+    let (keys, rest) = args[1..].split_at_checked(keys).ok_or_else(syntax)?;
+    let (end, options) = rest.split_first().ok_or_else(syntax)?;
+    let end = read(end)?;
+    let (count, rest) = match options {
+        [name, count, rest @ ..] if word(name) == "count" => {
+            (count_of(count, 1, "count should be greater than 0")?, rest)
+        }
+        rest => (1, rest),
+    };
+    if !rest.is_empty() {
+        return Err(syntax());
+    }
+    Ok((keys.to_vec(), end, count))
+}

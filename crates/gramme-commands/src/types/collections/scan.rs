@@ -1,0 +1,91 @@
+//! HSCAN, SSCAN and ZSCAN. [`Elements::scan`] has the cursors.
+
+use super::{look, unchanged};
+use crate::Budget;
+use crate::action::Action;
+use crate::glob::Pattern;
+use crate::numbers::integer;
+use crate::word;
+use bytes::Bytes;
+use gramme_core::collection::{Elements, Kind};
+use gramme_wire::resp::Reply;
+
+/// Reads `key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
+pub(crate) fn scan(args: &[Bytes], kind: Kind) -> Result<Action, Reply> {
+    let cursor = read_cursor(&args[2]).ok_or_else(|| Reply::err("invalid cursor"))?;
+    let options = Options::read(&args[3..], kind);
+    Ok(look(move |draft| {
+        let members = draft.members(0, kind).map_err(unchanged)?;
+        // As in Redis, a wrong option is an error only if there is a key.
+        if members.is_empty() {
+            return Ok(page(0, Vec::new()));
+        }
+        options.as_ref().map_err(Reply::clone)?.run(&draft.budget, &members, cursor)
+    }))
+}
+
+/// Reads a cursor as Redis does, where a negative number wraps around.
+fn read_cursor(text: &[u8]) -> Option<u64> {
+    let text = std::str::from_utf8(text).ok()?;
+    match text.strip_prefix('-') {
+        Some(digits) => digits.parse().ok().map(u64::wrapping_neg),
+        None => text.parse().ok(),
+    }
+}
+
+fn page(next: u64, found: Vec<Reply>) -> Reply {
+    Reply::Array(vec![Reply::Text(next.to_string()), Reply::Array(found)])
+}
+
+struct Options {
+    pattern: Pattern,
+    /// How many elements a call looks at.
+    count: usize,
+    with_values: bool,
+}
+
+impl Options {
+    fn read(args: &[Bytes], kind: Kind) -> Result<Options, Reply> {
+        let syntax = || Reply::err("syntax error");
+        let mut options =
+            Options { pattern: Pattern::read(b"*")?, count: 10, with_values: kind != Kind::Set };
+        let mut args = args.iter();
+        while let Some(option) = args.next() {
+            match (&*word(option), kind) {
+                ("match", _) => options.pattern = Pattern::read(args.next().ok_or_else(syntax)?)?,
+                ("count", _) => {
+                    let count = usize::try_from(integer(args.next().ok_or_else(syntax)?)?).ok();
+                    options.count = count.filter(|&count| count > 0).ok_or_else(syntax)?;
+                }
+                ("novalues", Kind::Hash) => options.with_values = false,
+                _ => return Err(syntax()),
+            }
+        }
+        Ok(options)
+    }
+
+    fn run(&self, budget: &Budget, members: &Elements, cursor: u64) -> Result<Reply, Reply> {
+        budget.visit(self.count.min(members.len()))?;
+        let scanned = members.scan(cursor, self.count);
+        let (mut found, mut steps) = (Vec::new(), budget.visits_left() * STEPS_PER_VISIT);
+        for name in scanned.names {
+            match self.pattern.matches_within(name, &mut steps) {
+                Some(true) => {
+                    found.push(Reply::Value(name.clone()));
+                    found.extend(
+                        self.with_values.then(|| members.get(name).map_or(Reply::Null, Reply::Value)),
+                    );
+                }
+                Some(false) => {}
+                None => {
+                    let why = "matching the pattern takes too long: use a simpler pattern or a smaller COUNT";
+                    return Err(Reply::Unsupported(why.into()));
+                }
+            }
+        }
+        Ok(page(scanned.next, found))
+    }
+}
+
+/// So many steps of matching a pattern take about as long as the visit of an element.
+const STEPS_PER_VISIT: usize = 32;

@@ -1,0 +1,144 @@
+//! The commands about keys of any type: EXISTS, DEL, TYPE, RENAME, COPY and the like.
+
+use crate::Access;
+use crate::action::Action;
+use crate::errors::{unknown_subcommand, wrong_number};
+use crate::numbers::integer;
+use crate::word;
+use crate::{Draft, Looks};
+use bytes::Bytes;
+use gramme_core::collection::Kind;
+use gramme_core::record::Content;
+use gramme_wire::resp::Reply;
+
+/// `EXISTS key [key...]`. A key that is named twice counts twice, as in Redis.
+pub(crate) fn exists(_: &[Bytes]) -> Result<Action, Reply> {
+    let run = |draft: &mut Draft<'_>| {
+        Reply::Integer((0..draft.len()).map(|at| i64::from(draft.is_there(at))).sum())
+    };
+    Ok(Action::Run { looks: Looks::Presence, access: Access::Read, run: Box::new(run) })
+}
+
+/// `DEL key [key...]`: answers how many had a value.
+pub(crate) fn del(_: &[Bytes]) -> Result<Action, Reply> {
+    let run =
+        |draft: &mut Draft<'_>| Reply::Integer((0..draft.len()).map(|at| i64::from(draft.delete(at))).sum());
+    Ok(Action::Run { looks: Looks::Presence, access: Access::Delete, run: Box::new(run) })
+}
+
+/// `TYPE key`.
+pub(crate) fn kind(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::look(|draft| {
+        Reply::Simple(if draft.is_there(0) { type_name(draft.current(0).kind()) } else { "none" })
+    }))
+}
+
+/// Returns what TYPE calls a collection of this kind, or a string.
+pub fn type_name(kind: Option<Kind>) -> &'static str {
+    kind.map_or("string", Kind::name)
+}
+
+/// `OBJECT ENCODING key`: answers the encoding that Redis would choose.
+pub(crate) fn object(args: &[Bytes]) -> Result<Action, Reply> {
+    match (&*word(&args[1]), args.len()) {
+        ("encoding", 3) => Ok(Action::look(|draft| match draft.current(0).value() {
+            None if draft.current(0).kind() == Some(Kind::Set) => Reply::Text("hashtable".into()),
+            None if draft.current(0).kind() == Some(Kind::Stream) => Reply::Text("stream".into()),
+            None if draft.is_there(0) => Reply::Text("listpack".into()),
+            None => Reply::Null,
+            Some(value) if integer(value).is_ok() => Reply::Text("int".into()),
+            Some(value) if value.len() <= EMBEDDED_BYTES_MAX => Reply::Text("embstr".into()),
+            Some(_) => Reply::Text("raw".into()),
+        })),
+        ("encoding", _) => Err(wrong_number("object|encoding")),
+        _ => Err(unknown_subcommand("OBJECT", &args[1])),
+    }
+}
+
+/// `MEMORY USAGE key [SAMPLES count]`: answers how many bytes one node stores for the key.
+pub(crate) fn memory(args: &[Bytes]) -> Result<Action, Reply> {
+    let option = args.get(3).map(word);
+    match (&*word(&args[1]), option.as_deref(), args.len()) {
+        ("usage", None, 3) => {}
+        ("usage", Some("samples"), 5) => _ = integer(&args[4])?,
+        ("usage", _, 2) => return Err(wrong_number("memory|usage")),
+        ("usage", ..) => return Err(Reply::err("syntax error")),
+        _ => return Err(unknown_subcommand("MEMORY", &args[1])),
+    }
+    let key = args[2].len();
+    Ok(Action::look(move |draft| match draft.current(0).sibling() {
+        None => Reply::Null,
+        Some(held) => {
+            let meta: usize = held.meta.iter().map(|(name, text)| name.len() + text.len()).sum();
+            let value = match &held.content {
+                Content::Value(value) => value.len(),
+                Content::Elements(elements) => elements.bytes() as usize,
+                Content::Tombstone => 0,
+            };
+            Reply::Integer((key + value + held.content_type.len() + meta + RECORD_BYTES) as i64)
+        }
+    }))
+}
+
+/// `RENAME key newkey`.
+pub(crate) fn rename(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::change(|draft| {
+        if !draft.is_there(0) {
+            return Reply::err("no such key");
+        }
+        rename_in(draft);
+        Reply::Ok
+    }))
+}
+
+/// `RENAMENX key newkey`.
+pub(crate) fn renamenx(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::change(|draft| {
+        if !draft.is_there(0) {
+            return Reply::err("no such key");
+        }
+        let is_free = !draft.is_there(1);
+        if is_free {
+            rename_in(draft);
+        }
+        Reply::Integer(is_free.into())
+    }))
+}
+
+fn rename_in(draft: &mut Draft<'_>) {
+    if !draft.is_same(0, 1) {
+        draft.copy(0, 1);
+        draft.take(0);
+    }
+}
+
+/// `COPY source destination [REPLACE]`.
+pub(crate) fn copy(args: &[Bytes]) -> Result<Action, Reply> {
+    let mut replace = false;
+    for option in &args[3..] {
+        match &*word(option) {
+            "replace" => replace = true,
+            "db" => {
+                return Err(Reply::Unsupported(
+                    "the option DB of COPY is not supported: GET the value, SELECT the other database, and SET it there".into(),
+                ));
+            }
+            _ => return Err(Reply::err("syntax error")),
+        }
+    }
+    if args[1] == args[2] {
+        return Err(Reply::err("source and destination objects are the same"));
+    }
+    Ok(Action::change(move |draft| {
+        let copies = draft.is_there(0) && (replace || !draft.is_there(1));
+        if copies {
+            draft.copy(0, 1);
+        }
+        Reply::Integer(copies.into())
+    }))
+}
+
+/// A guess of how many bytes a record takes in addition to its key, value, content type and metadata.
+const RECORD_BYTES: usize = 100;
+/// The length up to which Redis stores a value together with its key.
+const EMBEDDED_BYTES_MAX: usize = 44;

@@ -1,0 +1,286 @@
+//! The commands of lists: items under one key, in the order in which clients have put them there. Nodes that add items at the same
+//! time keep all of them. What takes items away relies on what it has seen, so each item goes to one client.
+
+mod pop;
+
+use super::collections::{self, change, count_of, unchanged};
+use crate::action::Action;
+use crate::numbers::integer;
+use crate::word;
+use crate::{Draft, ReliesOn};
+use bytes::Bytes;
+use gramme_core::collection::{Edit, Elements, Kind, To, items};
+use gramme_wire::resp::Reply;
+use std::ops::Range;
+use std::sync::Arc;
+
+pub(crate) use pop::*;
+
+/// An end of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Left,
+    Right,
+}
+
+impl End {
+    pub(crate) fn read(text: &Bytes) -> Result<End, Reply> {
+        match &*word(text) {
+            "left" => Ok(End::Left),
+            "right" => Ok(End::Right),
+            _ => Err(Reply::err("syntax error")),
+        }
+    }
+
+    /// Returns what a command relies on that takes items from this end.
+    fn relied_on(self) -> ReliesOn {
+        ReliesOn::Index(if self == End::Left { 0 } else { -1 })
+    }
+}
+
+fn look(run: impl Fn(&Elements) -> Result<Reply, Reply> + 'static) -> Action {
+    Action::look(move |draft| list(draft, 0).and_then(|list| run(&list)).unwrap_or_else(|refusal| refusal))
+}
+
+fn list(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
+    draft.members(at, Kind::List).map_err(unchanged)
+}
+
+fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>, relies: ReliesOn) -> Result<(), Reply> {
+    if edits.is_empty() {
+        Ok(())
+    } else {
+        draft.edit_members(at, Kind::List, edits, relies).map_err(unchanged)
+    }
+}
+
+fn gone(name: Bytes) -> Edit {
+    Edit { name, to: To::Gone }
+}
+
+/// `LPUSH` and `RPUSH key element [element...]`: answers how long the list is now.
+pub(crate) fn lpush(args: &[Bytes]) -> Result<Action, Reply> {
+    Ok(push(args, End::Left, false))
+}
+
+pub(crate) fn rpush(args: &[Bytes]) -> Result<Action, Reply> {
+    Ok(push(args, End::Right, false))
+}
+
+/// `LPUSHX` and `RPUSHX key element [element...]`: adds nothing if there is no list.
+pub(crate) fn lpushx(args: &[Bytes]) -> Result<Action, Reply> {
+    Ok(push(args, End::Left, true))
+}
+
+pub(crate) fn rpushx(args: &[Bytes]) -> Result<Action, Reply> {
+    Ok(push(args, End::Right, true))
+}
+
+fn push(args: &[Bytes], end: End, needs_list: bool) -> Action {
+    let values = args[2..].to_vec();
+    change(move |draft| {
+        let before = list(draft, 0)?;
+        if needs_list && before.is_empty() {
+            return Ok(Reply::Integer(0));
+        }
+        let relies = if needs_list { ReliesOn::All } else { ReliesOn::Nothing };
+        edit(draft, 0, added(&before, end, &values, draft.random()), relies)?;
+        Ok(Reply::Integer((before.len() + values.len()) as i64))
+    })
+}
+
+/// Returns the edits that add values at an end, one after the other. `drawn` is a random number that stays the same if the command
+/// runs again. All names share the place of the first one: so the items stay together if others add some at the same time.
+pub(crate) fn added(list: &Elements, end: End, values: &[Bytes], drawn: u64) -> Vec<Edit> {
+    let edge = match end {
+        End::Left => list.at(0),
+        End::Right => list.len().checked_sub(1).and_then(|last| list.at(last)),
+    };
+    let edge = edge.as_ref().map(|(name, _)| &name[..]);
+    let name = |step: u64| match end {
+        End::Left => items::before(edge, (drawn | 1 << 63) - step),
+        End::Right => items::after(edge, (drawn >> 1) + step),
+    };
+    // Names differ in the bits above the lowest one.
+    let edit =
+        |(at, value): (usize, &Bytes)| Edit { name: name(2 * at as u64), to: To::Value(value.clone()) };
+    values.iter().enumerate().map(edit).collect()
+}
+
+/// Goes through a list from one end: position, name and value of each item.
+fn from(list: &Elements, end: End) -> Box<dyn Iterator<Item = (usize, Bytes, Bytes)> + '_> {
+    let part =
+        |from: usize| (from..).zip(list.iter_from(from)).map(|(at, (name, item))| (at, name.clone(), item));
+    match end {
+        End::Left => Box::new(part(0)),
+        End::Right => Box::new((0..list.len()).step_by(AT_ONCE).rev().flat_map(move |from| {
+            let mut some: Vec<_> = part(from).take(AT_ONCE).collect();
+            some.reverse();
+            some
+        })),
+    }
+}
+
+/// `LLEN key`.
+pub(crate) fn llen(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(look(|list| Ok(Reply::Integer(list.len() as i64))))
+}
+
+/// `LPOS key element [RANK rank] [COUNT count] [MAXLEN length]`: finds equal items. A negative rank counts from the right.
+pub(crate) fn lpos(args: &[Bytes]) -> Result<Action, Reply> {
+    let (value, mut rank, mut count, mut looks_at) = (args[2].clone(), 1, None, usize::MAX);
+    let mut options = args[3..].iter();
+    while let Some(option) = options.next() {
+        let text = options.next().ok_or_else(|| Reply::err("syntax error"))?;
+        match &*word(option) {
+            "rank" => rank = rank_of(text)?,
+            "count" => count = Some(all_if_0(count_of(text, 0, "COUNT can't be negative")?)),
+            "maxlen" => looks_at = all_if_0(count_of(text, 0, "MAXLEN can't be negative")?),
+            _ => return Err(Reply::err("syntax error")),
+        }
+    }
+    let (end, before) = (if rank < 0 { End::Right } else { End::Left }, rank.unsigned_abs() as usize - 1);
+    Ok(collections::look(move |draft| {
+        let list = list(draft, 0)?;
+        let equal = from(&list, end).take(looks_at).filter(|(_, _, item)| *item == value);
+        let mut places = equal.map(|(at, ..)| Reply::Integer(at as i64)).skip(before);
+        Ok(match count {
+            Some(count) => {
+                let visited = |place| draft.budget.visit(1).map(|()| place);
+                Reply::Array(places.take(count).map(visited).collect::<Result<_, _>>()?)
+            }
+            None => places.next().unwrap_or(Reply::Null),
+        })
+    }))
+}
+
+fn rank_of(text: &[u8]) -> Result<i64, Reply> {
+    match integer(text)? {
+        0 => Err(Reply::err(
+            "RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
+        )),
+        i64::MIN => {
+            Err(Reply::err(format_args!("value is out of range, value must between -{0} and {0}", i64::MAX)))
+        }
+        rank => Ok(rank),
+    }
+}
+
+fn all_if_0(count: usize) -> usize {
+    if count == 0 { usize::MAX } else { count }
+}
+
+/// `LRANGE key start stop`.
+pub(crate) fn lrange(args: &[Bytes]) -> Result<Action, Reply> {
+    let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
+    Ok(collections::look(move |draft| {
+        let list = list(draft, 0)?;
+        let range = within(list.len(), start, stop);
+        draft.budget.visit(range.len())?;
+        Ok(Reply::Array(
+            list.iter_from(range.start).take(range.len()).map(|(_, item)| Reply::Value(item)).collect(),
+        ))
+    }))
+}
+
+/// Returns the positions from `start` to `stop`. Negative ones count from the end.
+fn within(len: usize, start: i64, stop: i64) -> Range<usize> {
+    let place = |at: i64| if at < 0 { at.saturating_add(len as i64).max(-1) } else { at };
+    let (start, end) = (place(start).max(0) as usize, (place(stop).saturating_add(1) as usize).min(len));
+    start.min(end)..end
+}
+
+/// `LINDEX key index`.
+pub(crate) fn lindex(args: &[Bytes]) -> Result<Action, Reply> {
+    let index = integer(&args[2]);
+    Ok(look(move |list| {
+        if list.is_empty() {
+            return Ok(Reply::Null);
+        }
+        let found = place(list, index.clone()?).and_then(|at| list.at(at));
+        Ok(found.map_or(Reply::Null, |(_, item)| Reply::Value(item)))
+    }))
+}
+
+/// Returns the position that an index means, if there is an item.
+fn place(list: &Elements, index: i64) -> Option<usize> {
+    let at = if index < 0 { index + list.len() as i64 } else { index };
+    usize::try_from(at).ok().filter(|&at| at < list.len())
+}
+
+/// `LSET key index element`.
+pub(crate) fn lset(args: &[Bytes]) -> Result<Action, Reply> {
+    let (index, value) = (integer(&args[2]), args[3].clone());
+    Ok(change(move |draft| {
+        let list = list(draft, 0)?;
+        if list.is_empty() {
+            return Err(Reply::err("no such key"));
+        }
+        let index = index.clone()?;
+        let found = place(&list, index).and_then(|at| list.at(at));
+        let (name, _) = found.ok_or_else(|| Reply::err("index out of range"))?;
+        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], ReliesOn::Index(index))?;
+        Ok(Reply::Ok)
+    }))
+}
+
+/// `LINSERT key BEFORE|AFTER pivot element`: answers how long the list is now, or -1 if it has no such pivot.
+pub(crate) fn linsert(args: &[Bytes]) -> Result<Action, Reply> {
+    let behind = match &*word(&args[2]) {
+        "before" => 0,
+        "after" => 1,
+        _ => return Err(Reply::err("syntax error")),
+    };
+    let (pivot, value) = (args[3].clone(), args[4].clone());
+    Ok(change(move |draft| {
+        let list = list(draft, 0)?;
+        if list.is_empty() {
+            return Ok(Reply::Integer(0));
+        }
+        let Some((at, ..)) = from(&list, End::Left).find(|(_, _, item)| *item == pivot) else {
+            return Ok(Reply::Integer(-1));
+        };
+        let at = at + behind;
+        let name = match (at.checked_sub(1).and_then(|at| list.at(at)), list.at(at)) {
+            (Some((low, _)), Some((high, _))) => items::between(&low, &high, draft.random()),
+            (Some((last, _)), None) => items::after(Some(&last), draft.random()),
+            (None, first) => items::before(first.as_ref().map(|(name, _)| &name[..]), draft.random()),
+        };
+        edit(draft, 0, vec![Edit { name, to: To::Value(value.clone()) }], ReliesOn::All)?;
+        Ok(Reply::Integer(list.len() as i64 + 1))
+    }))
+}
+
+/// `LREM key count element`: removes so many equal items, from the right if the count is negative, and all if it is 0.
+pub(crate) fn lrem(args: &[Bytes]) -> Result<Action, Reply> {
+    let (count, value) = (integer(&args[2])?, args[3].clone());
+    let end = if count < 0 { End::Right } else { End::Left };
+    let count = all_if_0(count.unsigned_abs() as usize);
+    Ok(change(move |draft| {
+        let list = list(draft, 0)?;
+        let equal = from(&list, end).filter(|(_, _, item)| *item == value).take(count);
+        let visited = |(_, name, _)| draft.budget.visit(1).map(|()| gone(name));
+        let edits: Vec<Edit> = equal.map(visited).collect::<Result<_, _>>()?;
+        let removed = edits.len();
+        edit(draft, 0, edits, ReliesOn::Named.if_found(removed, count))?;
+        Ok(Reply::Integer(removed as i64))
+    }))
+}
+
+/// `LTRIM key start stop`: removes the items that are not in between.
+pub(crate) fn ltrim(args: &[Bytes]) -> Result<Action, Reply> {
+    let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
+    Ok(change(move |draft| {
+        let list = list(draft, 0)?;
+        let stays = within(list.len(), start, stop);
+        draft.budget.visit(list.len() - stays.len())?;
+        let names =
+            |from: usize, count: usize| list.iter_from(from).take(count).map(|(name, _)| gone(name.clone()));
+        let edits = names(0, stays.start).chain(names(stays.end, list.len() - stays.end)).collect();
+        edit(draft, 0, edits, ReliesOn::All)?;
+        Ok(Reply::Ok)
+    }))
+}
+
+/// How many items are looked at together, from the right end.
+const AT_ONCE: usize = 256;

@@ -1,0 +1,190 @@
+//! The commands of sets: members without an order under one key. A member stays if somebody has added it, and nobody who had seen
+//! that has removed it.
+
+use super::collections::joins::{Names, count_common, difference, intersection, union};
+use super::collections::{change, look, most, random, remove, scan, some_of, unchanged};
+use crate::action::Action;
+use crate::numbers::integer;
+use crate::{Budget, Draft, ReliesOn};
+use bytes::Bytes;
+use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_wire::resp::Reply;
+use std::sync::Arc;
+
+fn members(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
+    draft.members(at, Kind::Set).map_err(unchanged)
+}
+
+fn added(names: impl Iterator<Item = Bytes>) -> Vec<Edit> {
+    names.map(|name| Edit { name, to: To::Value(Bytes::new()) }).collect()
+}
+
+/// `SADD key member [member...]`: answers how many are new.
+pub(crate) fn sadd(args: &[Bytes]) -> Result<Action, Reply> {
+    let names = args[2..].to_vec();
+    Ok(change(move |draft| {
+        let before = members(draft, 0)?.len();
+        // A member that is there is added again: somebody may be removing it elsewhere.
+        draft
+            .edit_members(0, Kind::Set, added(names.iter().cloned()), ReliesOn::Nothing)
+            .map_err(unchanged)?;
+        Ok(Reply::Integer((members(draft, 0)?.len() - before) as i64))
+    }))
+}
+
+/// `SREM key member [member...]`: answers how many were there.
+pub(crate) fn srem(args: &[Bytes]) -> Result<Action, Reply> {
+    let names = args[2..].to_vec();
+    Ok(change(move |draft| remove(draft, Kind::Set, &names)))
+}
+
+/// `SMEMBERS key`.
+pub(crate) fn smembers(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(look(|draft| {
+        let members = members(draft, 0)?;
+        draft.budget.visit(members.len())?;
+        Ok(Reply::values(members.names().cloned()))
+    }))
+}
+
+/// `SCARD key`.
+pub(crate) fn scard(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(look(|draft| Ok(Reply::Integer(members(draft, 0)?.len() as i64))))
+}
+
+/// `SISMEMBER key member`.
+pub(crate) fn sismember(args: &[Bytes]) -> Result<Action, Reply> {
+    let name = args[2].clone();
+    Ok(look(move |draft| Ok(Reply::Integer(members(draft, 0)?.contains(&name).into()))))
+}
+
+/// `SMISMEMBER key member [member...]`.
+pub(crate) fn smismember(args: &[Bytes]) -> Result<Action, Reply> {
+    let names = args[2..].to_vec();
+    Ok(look(move |draft| {
+        let members = members(draft, 0)?;
+        Ok(Reply::Array(names.iter().map(|name| Reply::Integer(members.contains(name).into())).collect()))
+    }))
+}
+
+/// `SSCAN key cursor [MATCH pattern] [COUNT count]`.
+pub(crate) fn sscan(args: &[Bytes]) -> Result<Action, Reply> {
+    scan(args, Kind::Set)
+}
+
+/// `SPOP key [count]`: removes random members, and answers them.
+pub(crate) fn spop(args: &[Bytes]) -> Result<Action, Reply> {
+    if args.len() > 3 {
+        return Err(Reply::err("syntax error"));
+    }
+    let count = args.get(2).map(|count| integer(count).ok().filter(|&count| count >= 0));
+    if count == Some(None) {
+        return Err(Reply::err("value is out of range, must be positive"));
+    }
+    let count = count.flatten();
+    Ok(change(move |draft| {
+        let taken = some_of(draft, &*members(draft, 0)?, count.unwrap_or(1))?;
+        let list = taken.iter().map(|name| Edit { name: name.clone(), to: To::Gone }).collect::<Vec<_>>();
+        if !list.is_empty() {
+            let relies = ReliesOn::Named.if_found(taken.len(), count.unwrap_or(1) as usize);
+            draft.edit_members(0, Kind::Set, list, relies).map_err(unchanged)?;
+        }
+        Ok(one_or_all(taken, count.is_some()))
+    }))
+}
+
+/// `SRANDMEMBER key [count]`. With a negative count, members may come several times.
+pub(crate) fn srandmember(args: &[Bytes]) -> Result<Action, Reply> {
+    if args.len() > 3 {
+        return Err(Reply::err("syntax error"));
+    }
+    let (count, _) = random(args, "")?;
+    Ok(look(move |draft| {
+        Ok(one_or_all(some_of(draft, &*members(draft, 0)?, count.unwrap_or(1))?, count.is_some()))
+    }))
+}
+
+fn one_or_all(mut taken: Vec<Bytes>, all: bool) -> Reply {
+    if all {
+        return Reply::values(taken);
+    }
+    taken.pop().map_or(Reply::Null, Reply::Value)
+}
+
+/// `SINTER`, `SUNION` and `SDIFF key [key...]`.
+pub(crate) fn sinter(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(joined(intersection))
+}
+
+pub(crate) fn sunion(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(joined(union))
+}
+
+pub(crate) fn sdiff(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(joined(difference))
+}
+
+/// `SINTERCARD numkeys key [key...] [LIMIT limit]`: answers how many members all sets have.
+pub(crate) fn sintercard(args: &[Bytes]) -> Result<Action, Reply> {
+    let counted = integer(&args[1]).ok().filter(|&count| count > 0);
+    let count = counted.ok_or_else(|| Reply::err("numkeys should be greater than 0"))?;
+    let rest = usize::try_from(count).ok().and_then(|count| args.get(2 + count..));
+    let most = most(rest.ok_or_else(|| Reply::err("Number of keys can't be greater than number of args"))?)?;
+    Ok(look(move |draft| count_common(&draft.budget, &sets(draft, 0)?, most)))
+}
+
+/// `SINTERSTORE`, `SUNIONSTORE` and `SDIFFSTORE destination key [key...]`.
+pub(crate) fn sinterstore(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(store(intersection))
+}
+
+pub(crate) fn sunionstore(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(store(union))
+}
+
+pub(crate) fn sdiffstore(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(store(difference))
+}
+
+fn store(join: Join) -> Action {
+    change(move |draft| {
+        let result = join(&draft.budget, &sets(draft, 1)?)?;
+        let count = result.len() as i64;
+        draft.delete(0);
+        if count > 0 {
+            draft.edit_members(0, Kind::Set, added(result.into_iter()), ReliesOn::All).map_err(unchanged)?;
+        }
+        Ok(Reply::Integer(count))
+    })
+}
+
+type Join = fn(&Budget, &[Arc<Elements>]) -> Result<Names, Reply>;
+
+/// Returns the sets of the command's keys from a position on.
+fn sets(draft: &Draft<'_>, from: usize) -> Result<Vec<Arc<Elements>>, Reply> {
+    (from..draft.len()).map(|at| members(draft, at)).collect()
+}
+
+fn joined(join: Join) -> Action {
+    look(move |draft| Ok(Reply::values(join(&draft.budget, &sets(draft, 0)?)?)))
+}
+
+/// `SMOVE source destination member`.
+pub(crate) fn smove(args: &[Bytes]) -> Result<Action, Reply> {
+    let name = args[3].clone();
+    Ok(change(move |draft| {
+        if !draft.is_there(0) {
+            return Ok(Reply::Integer(0));
+        }
+        let is_there = members(draft, 0)?.contains(&name);
+        members(draft, 1)?;
+        if is_there && !draft.is_same(0, 1) {
+            draft
+                .edit_members(1, Kind::Set, added([name.clone()].into_iter()), ReliesOn::Nothing)
+                .map_err(unchanged)?;
+            let gone = vec![Edit { name: name.clone(), to: To::Gone }];
+            draft.edit_members(0, Kind::Set, gone, ReliesOn::Named).map_err(unchanged)?;
+        }
+        Ok(Reply::Integer(is_there.into()))
+    }))
+}

@@ -1,0 +1,301 @@
+//! The commands of sorted sets that name members, or take those at an end: members with scores, in the order of these.
+
+pub(crate) mod ranges;
+pub(crate) mod unions;
+
+use super::collections::{change, count_of, look, of_several, random, remove, scan, some_of, unchanged};
+use crate::action::Action;
+use crate::errors::wrong_number;
+use crate::numbers::double;
+use crate::word;
+use crate::{Draft, ReliesOn};
+use bytes::Bytes;
+use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_wire::resp::Reply;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A member with its score.
+type Member = (Bytes, f64);
+
+fn members(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
+    draft.members(at, Kind::Sorted).map_err(unchanged)
+}
+
+/// Returns the answer of a command that finds several members.
+fn told(found: Vec<Member>, with_scores: bool) -> Reply {
+    if with_scores {
+        let pair = |(name, score)| (Reply::Value(name), Reply::Double(score));
+        return Reply::Pairs(found.into_iter().map(pair).collect());
+    }
+    Reply::Array(found.into_iter().map(|(name, _)| Reply::Value(name)).collect())
+}
+
+fn set_to((name, score): Member) -> Edit {
+    Edit { name, to: To::Value(gramme_wire::resp::double_text(score).into()) }
+}
+
+/// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member...]`: answers how many members are new.
+pub(crate) fn zadd(args: &[Bytes]) -> Result<Action, Reply> {
+    let adding = Adding::read(args, false)?;
+    Ok(change(move |draft| adding.run(draft)))
+}
+
+/// `ZINCRBY key increment member`: answers the new score.
+pub(crate) fn zincrby(args: &[Bytes]) -> Result<Action, Reply> {
+    let adding = Adding::read(args, true)?;
+    Ok(change(move |draft| adding.run(draft)))
+}
+
+#[derive(Default)]
+struct Adding {
+    list: Vec<Member>,
+    /// Whether it adds to scores, and answers the sum.
+    sums: bool,
+    only_new: bool,
+    only_known: bool,
+    only_higher: bool,
+    only_lower: bool,
+    counts_changed: bool,
+}
+
+impl Adding {
+    fn read(args: &[Bytes], sums: bool) -> Result<Adding, Reply> {
+        let mut adding = Adding { sums, ..Adding::default() };
+        let mut rest = &args[2..];
+        while let [option, others @ ..] = rest {
+            match &*word(option) {
+                "nx" => adding.only_new = true,
+                "xx" => adding.only_known = true,
+                "gt" => adding.only_higher = true,
+                "lt" => adding.only_lower = true,
+                "ch" => adding.counts_changed = true,
+                "incr" => adding.sums = true,
+                _ => break,
+            }
+            rest = others;
+        }
+        let Adding { only_new, only_known, only_higher, only_lower, .. } = adding;
+        if rest.is_empty() || !rest.len().is_multiple_of(2) {
+            return Err(Reply::err("syntax error"));
+        }
+        if only_new && only_known {
+            return Err(Reply::err("XX and NX options at the same time are not compatible"));
+        }
+        if only_higher && only_lower || only_new && (only_higher || only_lower) {
+            return Err(Reply::err("GT, LT, and/or NX options at the same time are not compatible"));
+        }
+        if adding.sums && rest.len() > 2 {
+            return Err(Reply::err("INCR option supports a single increment-element pair"));
+        }
+        let pair = |pair: &[Bytes]| Ok::<_, Reply>((pair[1].clone(), double(&pair[0])?));
+        adding.list = rest.chunks(2).map(pair).collect::<Result<_, _>>()?;
+        Ok(adding)
+    }
+
+    fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Reply> {
+        let held = members(draft, 0)?;
+        // A member may be named twice.
+        let mut changed: BTreeMap<&Bytes, f64> = BTreeMap::new();
+        let (mut edits, mut new, mut others, mut last) = (Vec::new(), 0, 0, None);
+        for (name, number) in &self.list {
+            let before = changed.get(name).copied().or_else(|| held.score(name));
+            if before.map_or(self.only_known, |_| self.only_new) {
+                continue;
+            }
+            let score = before.filter(|_| self.sums).unwrap_or(0.0) + number;
+            if score.is_nan() {
+                return Err(Reply::err("resulting score is not a number (NaN)"));
+            }
+            if before.is_some_and(|before| {
+                self.only_higher && score <= before || self.only_lower && score >= before
+            }) {
+                continue;
+            }
+            let are_whole = whole(before.unwrap_or(0.0)).is_some() && whole(score).is_some();
+            edits.push(match whole(*number).filter(|_| self.sums && are_whole) {
+                // What others add at the same time counts, too.
+                Some(by) => Edit { name: name.clone(), to: To::Sum(by) },
+                None => set_to((name.clone(), score)),
+            });
+            match before {
+                None => new += 1,
+                Some(before) => others += i64::from(before != score),
+            }
+            changed.insert(name, score);
+            last = Some(score);
+        }
+        let relies =
+            match self.sums || self.only_new || self.only_known || self.only_higher || self.only_lower {
+                true => ReliesOn::Named.if_found(edits.len(), self.list.len()),
+                false => ReliesOn::Nothing,
+            };
+        if !edits.is_empty() {
+            draft.edit_members(0, Kind::Sorted, edits, relies).map_err(unchanged)?;
+        }
+        Ok(match self.sums {
+            true => last.map_or(Reply::Null, Reply::Double),
+            false => Reply::Integer(if self.counts_changed { new + others } else { new }),
+        })
+    }
+}
+
+/// Returns a score as a whole number, if it is one that doubles hold exactly.
+fn whole(score: f64) -> Option<i64> {
+    (score.fract() == 0.0 && score.abs() <= EXACT_MAX).then_some(score as i64)
+}
+
+/// `ZREM key member [member...]`: answers how many were there.
+pub(crate) fn zrem(args: &[Bytes]) -> Result<Action, Reply> {
+    let names = args[2..].to_vec();
+    Ok(change(move |draft| remove(draft, Kind::Sorted, &names)))
+}
+
+/// `ZCARD key`.
+pub(crate) fn zcard(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(look(|draft| Ok(Reply::Integer(members(draft, 0)?.len() as i64))))
+}
+
+/// `ZSCORE key member`.
+pub(crate) fn zscore(args: &[Bytes]) -> Result<Action, Reply> {
+    let name = args[2].clone();
+    Ok(look(move |draft| Ok(members(draft, 0)?.score(&name).map_or(Reply::Null, Reply::Double))))
+}
+
+/// `ZMSCORE key member [member...]`.
+pub(crate) fn zmscore(args: &[Bytes]) -> Result<Action, Reply> {
+    let names = args[2..].to_vec();
+    Ok(look(move |draft| {
+        let members = members(draft, 0)?;
+        let score = |name: &Bytes| members.score(name).map_or(Reply::Null, Reply::Double);
+        Ok(Reply::Array(names.iter().map(score).collect()))
+    }))
+}
+
+/// `ZRANK key member [WITHSCORE]`.
+pub(crate) fn zrank(args: &[Bytes]) -> Result<Action, Reply> {
+    rank(args, "zrank")
+}
+
+/// `ZREVRANK key member [WITHSCORE]`.
+pub(crate) fn zrevrank(args: &[Bytes]) -> Result<Action, Reply> {
+    rank(args, "zrevrank")
+}
+
+fn rank(args: &[Bytes], command: &'static str) -> Result<Action, Reply> {
+    let name = args[2].clone();
+    let with_score = match &args[3..] {
+        [] => false,
+        [option] if word(option) == "withscore" => true,
+        [_] => return Err(Reply::err("syntax error")),
+        _ => return Err(wrong_number(command)),
+    };
+    Ok(look(move |draft| {
+        let members = members(draft, 0)?;
+        let found = members.rank(&name).zip(members.score(&name));
+        Ok(match found {
+            None if with_score => Reply::NoArray,
+            None => Reply::Null,
+            Some((rank, score)) => {
+                let rank = if command == "zrank" { rank } else { members.len() - 1 - rank };
+                let rank = Reply::Integer(rank as i64);
+                if with_score { Reply::Array(vec![rank, Reply::Double(score)]) } else { rank }
+            }
+        })
+    }))
+}
+
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`.
+pub(crate) fn zscan(args: &[Bytes]) -> Result<Action, Reply> {
+    scan(args, Kind::Sorted)
+}
+
+/// `ZRANDMEMBER key [count [WITHSCORES]]`. With a negative count, members may come several times.
+pub(crate) fn zrandmember(args: &[Bytes]) -> Result<Action, Reply> {
+    let (count, with_scores) = random(args, "withscores")?;
+    Ok(look(move |draft| {
+        let members = members(draft, 0)?;
+        let mut taken = some_of(draft, &members, count.unwrap_or(1))?;
+        if count.is_none() {
+            return Ok(taken.pop().map_or(Reply::Null, Reply::Value));
+        }
+        let score = |name: Bytes| members.score(&name).map(|score| (name, score));
+        Ok(told(taken.into_iter().filter_map(score).collect(), with_scores))
+    }))
+}
+
+/// `ZPOPMIN key [count]`: removes the members with the lowest scores, and answers them.
+pub(crate) fn zpopmin(args: &[Bytes]) -> Result<Action, Reply> {
+    zpop(args, false)
+}
+
+/// `ZPOPMAX key [count]`.
+pub(crate) fn zpopmax(args: &[Bytes]) -> Result<Action, Reply> {
+    zpop(args, true)
+}
+
+fn zpop(args: &[Bytes], highest: bool) -> Result<Action, Reply> {
+    let count = match &args[2..] {
+        [] => None,
+        [count] => Some(count_of(count, 0, "value is out of range, must be positive")?),
+        _ => return Err(Reply::err("syntax error")),
+    };
+    Ok(change(move |draft| {
+        let mut taken = pop(draft, 0, count.unwrap_or(1), highest)?;
+        Ok(match (count, taken.pop()) {
+            (None, Some((name, score))) => Reply::Array(vec![Reply::Value(name), Reply::Double(score)]),
+            (_, last) => {
+                taken.extend(last);
+                told(taken, true)
+            }
+        })
+    }))
+}
+
+/// `ZMPOP numkeys key [key...] MIN | MAX [COUNT count]`: takes members of the first sorted set that has any.
+pub(crate) fn zmpop(args: &[Bytes]) -> Result<Action, Reply> {
+    let (keys, highest, count) = of_several(&args[1..], |end| match &*word(end) {
+        "min" => Ok(false),
+        "max" => Ok(true),
+        _ => Err(Reply::err("syntax error")),
+    })?;
+    Ok(change(move |draft| {
+        for (at, key) in keys.iter().enumerate() {
+            let taken = pop(draft, at, count, highest)?;
+            if !taken.is_empty() {
+                let pair = |(name, score)| Reply::Array(vec![Reply::Value(name), Reply::Double(score)]);
+                let taken = Reply::Array(taken.into_iter().map(pair).collect());
+                return Ok(Reply::Array(vec![Reply::Value(key.clone()), taken]));
+            }
+        }
+        Ok(Reply::NoArray)
+    }))
+}
+
+/// Removes so many members from an end, and returns them.
+pub(crate) fn pop(
+    draft: &mut Draft<'_>,
+    at: usize,
+    count: usize,
+    highest: bool,
+) -> Result<Vec<Member>, Reply> {
+    let members = members(draft, at)?;
+    draft.budget.visit(count.min(members.len()))?;
+    let place = |taken| if highest { members.len() - 1 - taken } else { taken };
+    let ranked = |taken| members.ranked(place(taken)).map(|(score, name)| (name.clone(), score));
+    let taken: Vec<Member> = (0..count.min(members.len())).filter_map(ranked).collect();
+    take(draft, at, &taken, ReliesOn::Index(if highest { -1 } else { 0 }).if_found(taken.len(), count))?;
+    Ok(taken)
+}
+
+/// Removes members that the command has found.
+fn take(draft: &mut Draft<'_>, at: usize, found: &[Member], relies: ReliesOn) -> Result<(), Reply> {
+    if found.is_empty() {
+        return Ok(());
+    }
+    let gone = found.iter().map(|(name, _)| Edit { name: name.clone(), to: To::Gone }).collect();
+    draft.edit_members(at, Kind::Sorted, gone, relies).map_err(unchanged)
+}
+
+/// Up to here doubles hold every whole number.
+const EXACT_MAX: f64 = (1_u64 << 53) as f64;

@@ -1,0 +1,225 @@
+//! The commands over several sorted sets. A set counts as one whose scores are 1.
+
+use super::ranges::store;
+use super::{Member, look, told};
+use crate::action::Action;
+use crate::numbers::{double, integer};
+use crate::types::collections::joins::{charge_intersection, charge_union, count_common, difference};
+use crate::types::collections::{change, most, unchanged};
+use crate::word;
+use crate::{Budget, Draft};
+use bytes::Bytes;
+use gramme_core::collection::{Elements, Kind, Unchanged};
+use gramme_wire::resp::Reply;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Join {
+    Union,
+    Both,
+    /// What only the first one has.
+    FirstAlone,
+}
+
+/// How the scores of a member become one.
+#[derive(Clone, Copy)]
+enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+impl Aggregate {
+    fn of(self, one: f64, other: f64) -> f64 {
+        match self {
+            Aggregate::Sum => number(one + other),
+            Aggregate::Min => one.min(other),
+            Aggregate::Max => one.max(other),
+        }
+    }
+}
+
+/// Redis takes the sum of opposite infinities, and 0 times infinity, for 0. -0 becomes 0, so that both have one place.
+fn number(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score + 0.0 }
+}
+
+struct Joining {
+    join: Join,
+    weights: Vec<f64>,
+    aggregate: Aggregate,
+}
+
+/// The members of one key, and by how much their scores count.
+struct Source(Arc<Elements>, f64);
+
+impl Source {
+    fn score(&self, name: &[u8]) -> Option<f64> {
+        let score = if self.0.kind() == Kind::Set {
+            self.0.contains(name).then_some(1.0)
+        } else {
+            self.0.score(name)
+        };
+        score.map(|score| score * self.1)
+    }
+
+    fn members(&self) -> impl Iterator<Item = Member> {
+        self.0.names().filter_map(|name| Some((name.clone(), number(self.score(name)?))))
+    }
+}
+
+impl Joining {
+    /// Reads the options of a command over so many keys. The second result is `WITHSCORES`.
+    fn read(options: &[Bytes], keys: usize, join: Join, stores: bool) -> Result<(Joining, bool), Reply> {
+        let syntax = || Reply::err("syntax error");
+        let mut joining = Joining { join, weights: vec![1.0; keys], aggregate: Aggregate::Sum };
+        let (mut with_scores, mut rest) = (false, options);
+        while let [option, others @ ..] = rest {
+            rest = match (&*word(option), others) {
+                ("weights", _) if join != Join::FirstAlone && others.len() >= keys => {
+                    let weight =
+                        |text: &Bytes| double(text).map_err(|_| Reply::err("weight value is not a float"));
+                    joining.weights = others[..keys].iter().map(weight).collect::<Result<_, _>>()?;
+                    &others[keys..]
+                }
+                ("aggregate", [how, others @ ..]) if join != Join::FirstAlone => {
+                    joining.aggregate = match &*word(how) {
+                        "sum" => Aggregate::Sum,
+                        "min" => Aggregate::Min,
+                        "max" => Aggregate::Max,
+                        _ => return Err(syntax()),
+                    };
+                    others
+                }
+                ("withscores", _) if !stores => {
+                    with_scores = true;
+                    others
+                }
+                _ => return Err(syntax()),
+            };
+        }
+        Ok((joining, with_scores))
+    }
+
+    /// Returns the members in the order of their scores.
+    fn run(&self, budget: &Budget, sets: &[Arc<Elements>]) -> Result<Vec<Member>, Reply> {
+        let weighted = |(set, weight): (&Arc<Elements>, &f64)| Source(set.clone(), *weight);
+        let mut sources: Vec<Source> = sets.iter().zip(&self.weights).map(weighted).collect();
+        if self.join != Join::FirstAlone {
+            // Sums of fractions depend on the order, and Redis begins with the smallest.
+            sources.sort_by_key(|source| source.0.len());
+        }
+        let Some((first, others)) = sources.split_first() else { return Ok(Vec::new()) };
+        let mut found: Vec<Member> = match self.join {
+            Join::Union => {
+                charge_union(budget, sets)?;
+                let mut all: BTreeMap<Bytes, f64> = first.members().collect();
+                for (name, score) in others.iter().flat_map(Source::members) {
+                    let joined = all.get(&name).map_or(score, |before| self.aggregate.of(*before, score));
+                    all.insert(name, joined);
+                    budget.check_result(all.len())?;
+                }
+                all.into_iter().collect()
+            }
+            Join::Both => {
+                charge_intersection(budget, sets)?;
+                let joined = |(name, score): Member| {
+                    let all = others.iter().try_fold(score, |score, other| {
+                        other.score(&name).map(|more| self.aggregate.of(score, more))
+                    });
+                    all.map(|score| (name, score))
+                };
+                first.members().filter_map(joined).collect()
+            }
+            Join::FirstAlone => {
+                let scored = |name: Bytes| first.score(&name).map(|score| (name, number(score)));
+                difference(budget, sets)?.into_iter().filter_map(scored).collect()
+            }
+        };
+        found.sort_by(|(name, score), (other, than)| score.total_cmp(than).then_with(|| name.cmp(other)));
+        Ok(found)
+    }
+}
+
+/// Reads `numkeys key [key...]`, and returns the options behind them.
+fn behind_keys<'a>(args: &'a [Bytes], command: &str) -> Result<&'a [Bytes], Reply> {
+    let count = integer(&args[0])?;
+    if count < 1 {
+        return Err(Reply::err(format_args!("at least 1 input key is needed for '{command}' command")));
+    }
+    let rest = usize::try_from(count).ok().and_then(|count| args.get(1..)?.get(count..));
+    rest.ok_or_else(|| Reply::err("syntax error"))
+}
+
+fn sources(draft: &Draft<'_>, from: usize) -> Result<Vec<Arc<Elements>>, Reply> {
+    let source = |at| {
+        let held = draft.members(at, Kind::Sorted).or_else(|why| match why {
+            Unchanged::WrongKind => draft.members(at, Kind::Set),
+            other => Err(other),
+        });
+        held.map_err(unchanged)
+    };
+    (from..draft.len()).map(source).collect()
+}
+
+fn tell(args: &[Bytes], command: &str, join: Join) -> Result<Action, Reply> {
+    let options = behind_keys(&args[1..], command)?;
+    let joining = Joining::read(options, args.len() - 2 - options.len(), join, false);
+    Ok(look(move |draft| {
+        // Redis looks at the types of the keys before the options.
+        let sources = sources(draft, 0)?;
+        let (joining, with_scores) = joining.as_ref().map_err(Reply::clone)?;
+        Ok(told(joining.run(&draft.budget, &sources)?, *with_scores))
+    }))
+}
+
+/// `ZUNION numkeys key [key...] [WEIGHTS weight...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`.
+pub(crate) fn zunion(args: &[Bytes]) -> Result<Action, Reply> {
+    tell(args, "zunion", Join::Union)
+}
+
+/// `ZINTER numkeys key [key...] [WEIGHTS weight...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`.
+pub(crate) fn zinter(args: &[Bytes]) -> Result<Action, Reply> {
+    tell(args, "zinter", Join::Both)
+}
+
+/// `ZDIFF numkeys key [key...] [WITHSCORES]`.
+pub(crate) fn zdiff(args: &[Bytes]) -> Result<Action, Reply> {
+    tell(args, "zdiff", Join::FirstAlone)
+}
+
+fn keep(args: &[Bytes], command: &str, join: Join) -> Result<Action, Reply> {
+    let options = behind_keys(&args[2..], command)?;
+    let joining = Joining::read(options, args.len() - 3 - options.len(), join, true);
+    Ok(change(move |draft| {
+        let sources = sources(draft, 1)?;
+        let (joining, _) = joining.as_ref().map_err(Reply::clone)?;
+        let found = joining.run(&draft.budget, &sources)?;
+        store(draft, found)
+    }))
+}
+
+/// `ZUNIONSTORE destination numkeys key [key...] [WEIGHTS weight...] [AGGREGATE SUM | MIN | MAX]`.
+pub(crate) fn zunionstore(args: &[Bytes]) -> Result<Action, Reply> {
+    keep(args, "zunionstore", Join::Union)
+}
+
+/// `ZINTERSTORE destination numkeys key [key...] [WEIGHTS weight...] [AGGREGATE SUM | MIN | MAX]`.
+pub(crate) fn zinterstore(args: &[Bytes]) -> Result<Action, Reply> {
+    keep(args, "zinterstore", Join::Both)
+}
+
+/// `ZDIFFSTORE destination numkeys key [key...]`.
+pub(crate) fn zdiffstore(args: &[Bytes]) -> Result<Action, Reply> {
+    keep(args, "zdiffstore", Join::FirstAlone)
+}
+
+/// `ZINTERCARD numkeys key [key...] [LIMIT limit]`: answers how many members all have.
+pub(crate) fn zintercard(args: &[Bytes]) -> Result<Action, Reply> {
+    let most = most(behind_keys(&args[1..], "zintercard")?);
+    Ok(look(move |draft| {
+        let sources = sources(draft, 0)?;
+        count_common(&draft.budget, &sources, most.clone()?)
+    }))
+}

@@ -1,0 +1,281 @@
+//! The commands of streams: entries in the order of their ids, each with fields and values. There are no consumer groups.
+
+mod options;
+
+use super::collections::{change, look, unchanged};
+use crate::action::Action;
+use crate::errors::{unknown_subcommand, wrong_number};
+use crate::numbers::integer;
+use crate::word;
+use crate::{Budget, Draft, ReliesOn};
+use bytes::Bytes;
+use gramme_core::collection::entries::{self, Id, LAST};
+use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_wire::resp::Reply;
+use options::{Asked, Keep, Options, Trim, id};
+use std::cell::RefCell;
+use std::sync::Arc;
+
+fn stream(draft: &Draft<'_>, at: usize) -> Result<Stream, Reply> {
+    draft.members(at, Kind::Stream).map(Stream).map_err(unchanged)
+}
+
+struct Stream(Arc<Elements>);
+
+impl Stream {
+    /// Returns the position of the first entry among the elements.
+    fn start(&self) -> usize {
+        usize::from(self.0.contains(&LAST))
+    }
+
+    fn len(&self) -> usize {
+        self.0.len() - self.start()
+    }
+
+    /// Returns the position of the first entry that has this id or a higher one.
+    fn from(&self, id: Option<Id>) -> usize {
+        id.map_or(self.0.len(), |id| self.0.position(&id.name()))
+    }
+
+    fn entry(&self, at: usize) -> Option<Reply> {
+        let (name, value) = self.0.at(at)?;
+        let fields = entries::fields_of(&value).unwrap_or_default();
+        let fields = Reply::values(fields);
+        Some(Reply::Array(vec![Reply::Text(Id::of(&name)?.to_string()), fields]))
+    }
+
+    /// Returns up to so many entries, from the first id to the last.
+    fn between(
+        &self,
+        budget: &Budget,
+        [first, last]: [Id; 2],
+        count: usize,
+        is_reversed: bool,
+    ) -> Result<Vec<Reply>, Reply> {
+        let (low, high) = (self.from(Some(first)), self.from(last.next()));
+        let count = high.saturating_sub(low).min(count);
+        let place = |at| if is_reversed { high - 1 - at } else { low + at };
+        budget.visit(count)?;
+        let gathered = |entry: Reply| budget.gather(entry.size()).map(|()| entry);
+        Ok((0..count).filter_map(|at| self.entry(place(at))).map(gathered).collect::<Result<_, _>>()?)
+    }
+
+    /// Returns the names of the entries that a command should remove.
+    fn beyond(&self, budget: &Budget, trim: &Trim) -> Result<Vec<Bytes>, Reply> {
+        let end = match trim.keep {
+            Keep::Last(count) => self.0.len() - count.min(self.len()),
+            Keep::From(id) => self.from(Some(id)),
+        };
+        let positions = (self.start()..end).take(trim.most);
+        budget.visit(positions.len())?;
+        Ok(positions.filter_map(|at| self.0.at(at)).map(|(name, _)| name).collect())
+    }
+
+    /// Removes entries. If the last one is among them, the stream keeps its id.
+    fn remove(&self, draft: &mut Draft<'_>, names: Vec<Bytes>) -> Result<(), Reply> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let last = entries::last_id(&self.0).name();
+        let keeps = names.contains(&last).then(|| Edit { name: LAST, to: To::Value(last) });
+        let gone = names.into_iter().map(|name| Edit { name, to: To::Gone });
+        draft.edit_members(0, Kind::Stream, gone.chain(keeps).collect(), ReliesOn::All).map_err(unchanged)
+    }
+}
+
+/// The id that XADD wants for its entry.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Now,
+    /// The next one of this millisecond.
+    In(u64),
+    Exactly(Id),
+}
+
+impl Wanted {
+    fn read(text: &Bytes) -> Result<Wanted, Reply> {
+        if &text[..] == b"*" {
+            return Ok(Wanted::Now);
+        }
+        if let Some(ms) = text.strip_suffix(b"-*") {
+            return Ok(Wanted::In(id(ms, 0)?.ms));
+        }
+        id(text, 0).map(Wanted::Exactly)
+    }
+
+    /// Returns the id of the next entry, which must be higher than the last one.
+    fn after(self, last: Id, now_ms: u64, random: u64) -> Option<Id> {
+        match self {
+            // Two sides of a cut begin with different numbers, so that both entries stay.
+            Wanted::Now if now_ms > last.ms => Some(Id { ms: now_ms, number: (random as u32).into() }),
+            Wanted::Now => last.next(),
+            Wanted::In(ms) if ms == last.ms => last.next().filter(|id| id.ms == ms),
+            Wanted::In(ms) => Some(Id { ms, number: 0 }).filter(|&id| id > last),
+            Wanted::Exactly(id) => Some(id).filter(|&id| id > last),
+        }
+    }
+}
+
+/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value...]`: answers the id.
+pub(crate) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
+    let (Options { only_known, trim }, rest) = Options::read(&args[2..], true)?;
+    let [wanted, fields @ ..] = rest else { return Err(wrong_number("xadd")) };
+    let wanted = Wanted::read(wanted)?;
+    if fields.is_empty() || !fields.len().is_multiple_of(2) {
+        return Err(wrong_number("xadd"));
+    }
+    if matches!(wanted, Wanted::Exactly(id) if id == Id::default()) {
+        return Err(Reply::err("The ID specified in XADD must be greater than 0-0"));
+    }
+    let value = entries::value_of(fields);
+    Ok(change(move |draft| {
+        let before = stream(draft, 0)?;
+        if only_known && !draft.is_there(0) {
+            return Ok(Reply::Null);
+        }
+        let last = entries::last_id(&before.0);
+        if last == Id::MAX {
+            return Err(Reply::err(
+                "The stream has exhausted the last possible ID, unable to add more items",
+            ));
+        }
+        let id = wanted.after(last, draft.now_ms(), draft.random()).ok_or_else(|| {
+            Reply::err("The ID specified in XADD is equal or smaller than the target stream top item")
+        })?;
+        let added = vec![Edit { name: id.name(), to: To::Value(value.clone()) }];
+        draft.edit_members(0, Kind::Stream, added, ReliesOn::All).map_err(unchanged)?;
+        if let Some(trim) = &trim {
+            let stream = stream(draft, 0)?;
+            let gone = stream.beyond(&draft.budget, trim)?;
+            stream.remove(draft, gone)?;
+        }
+        Ok(Reply::Text(id.to_string()))
+    }))
+}
+
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`: answers how many entries are gone.
+pub(crate) fn xtrim(args: &[Bytes]) -> Result<Action, Reply> {
+    let (Options { trim, .. }, _) = Options::read(&args[2..], false)?;
+    let trim =
+        trim.ok_or_else(|| Reply::err("syntax error, XTRIM must be called with a trimming strategy"))?;
+    Ok(change(move |draft| {
+        let stream = stream(draft, 0)?;
+        let gone = stream.beyond(&draft.budget, &trim)?;
+        let count = gone.len() as i64;
+        stream.remove(draft, gone)?;
+        Ok(Reply::Integer(count))
+    }))
+}
+
+/// `XDEL key id [id...]`: answers how many entries were there.
+pub(crate) fn xdel(args: &[Bytes]) -> Result<Action, Reply> {
+    let ids = args[2..].iter().map(|text| id(text, 0)).collect::<Result<Vec<_>, _>>();
+    Ok(change(move |draft| {
+        let stream = stream(draft, 0)?;
+        if !draft.is_there(0) {
+            return Ok(Reply::Integer(0));
+        }
+        let mut names: Vec<Bytes> = ids.clone()?.into_iter().map(Id::name).collect();
+        names.sort_unstable();
+        names.dedup();
+        names.retain(|name| stream.0.contains(name));
+        let count = names.len() as i64;
+        stream.remove(draft, names)?;
+        Ok(Reply::Integer(count))
+    }))
+}
+
+/// `XLEN key`.
+pub(crate) fn xlen(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(look(|draft| Ok(Reply::Integer(stream(draft, 0)?.len() as i64))))
+}
+
+/// `XRANGE key start end [COUNT count]`.
+pub(crate) fn xrange(args: &[Bytes]) -> Result<Action, Reply> {
+    range(args, [&args[2], &args[3]], false)
+}
+
+/// `XREVRANGE key end start [COUNT count]`.
+pub(crate) fn xrevrange(args: &[Bytes]) -> Result<Action, Reply> {
+    range(args, [&args[3], &args[2]], true)
+}
+
+fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Result<Action, Reply> {
+    let (first, last) = (options::first(first)?, options::last(last)?);
+    let mut most = None;
+    for option in args[4..].chunks(2) {
+        let [name, count] = option else { return Err(Reply::err("syntax error")) };
+        if word(name) != "count" {
+            return Err(Reply::err("syntax error"));
+        }
+        most = Some(integer(count)?.max(0) as usize);
+    }
+    Ok(look(move |draft| {
+        let stream = stream(draft, 0)?;
+        Ok(match most {
+            Some(0) if draft.is_there(0) => Reply::NoArray,
+            _ => Reply::Array(stream.between(
+                &draft.budget,
+                [first, last],
+                most.unwrap_or(usize::MAX),
+                is_reversed,
+            )?),
+        })
+    }))
+}
+
+/// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: answers the entries behind these ids. `$` is the last one.
+pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
+    let Asked { keys, ids, most, patience } = options::streams(&args[1..])?;
+    let after = |text: &Bytes| if &text[..] == b"$" { Ok(None) } else { id(text, 0).map(Some) };
+    // A client that waits for what comes after `$` means the last entry at the beginning.
+    let after = |text: &Bytes| RefCell::new(after(text));
+    let (keys, ids) = (keys.to_vec(), ids.iter().map(after).collect::<Vec<_>>());
+    let read = look(move |draft| {
+        let mut found = Vec::new();
+        for (at, (key, after)) in keys.iter().zip(&ids).enumerate() {
+            let stream = stream(draft, at)?;
+            let from = after.borrow().clone()?.unwrap_or_else(|| entries::last_id(&stream.0));
+            *after.borrow_mut() = Ok(Some(from));
+            let list = from
+                .next()
+                .map(|first| stream.between(&draft.budget, [first, Id::MAX], most, false))
+                .transpose()?;
+            if let Some(list) = list.filter(|list| !list.is_empty()) {
+                found.push((Reply::Value(key.clone()), Reply::Array(list)));
+            }
+        }
+        Ok(if found.is_empty() { Reply::NoArray } else { Reply::ByKey(found) })
+    });
+    Ok(match patience {
+        Some(patience) => Action::Wait(patience, Box::new(read)),
+        None => read,
+    })
+}
+
+/// `XINFO STREAM key`.
+pub(crate) fn xinfo(args: &[Bytes]) -> Result<Action, Reply> {
+    match (&*word(&args[1]), args.len()) {
+        ("stream", 3) => {}
+        ("stream", 4..) => {
+            return Err(Reply::Unsupported("the option FULL is not supported: use XRANGE".into()));
+        }
+        ("stream", _) => return Err(wrong_number("xinfo|stream")),
+        _ => return Err(unknown_subcommand("XINFO", &args[1])),
+    }
+    Ok(look(|draft| {
+        let stream = stream(draft, 0)?;
+        if !draft.is_there(0) {
+            return Err(Reply::err("no such key"));
+        }
+        let entry = |at: Option<usize>| at.and_then(|at| stream.entry(at)).unwrap_or(Reply::Null);
+        let pair = |name: &str, value| (Reply::Text(name.to_owned()), value);
+        Ok(Reply::Map(vec![
+            pair("length", Reply::Integer(stream.len() as i64)),
+            pair("last-generated-id", Reply::Text(entries::last_id(&stream.0).to_string())),
+            pair("groups", Reply::Integer(0)),
+            pair("first-entry", entry(Some(stream.start()))),
+            pair("last-entry", entry(stream.0.len().checked_sub(1))),
+        ]))
+    }))
+}

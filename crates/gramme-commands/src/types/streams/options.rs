@@ -1,0 +1,162 @@
+//! Reads the ids and options of commands over streams.
+
+use crate::numbers::integer;
+use crate::word;
+use bytes::Bytes;
+use gramme_core::collection::entries::Id;
+use gramme_wire::resp::Reply;
+use std::time::Duration;
+
+/// Reads `ms-number` or `ms`, which gets this number.
+pub(super) fn id(text: &[u8], number: u64) -> Result<Id, Reply> {
+    let read = || {
+        let text = std::str::from_utf8(text).ok()?;
+        let whole = |text: &str| text.trim_ascii_start().parse().ok();
+        let (ms, number) = match text.split_once('-') {
+            Some((ms, number)) => (ms, whole(number)?),
+            None => (text, number),
+        };
+        Some(Id { ms: whole(ms)?, number })
+    };
+    read().ok_or_else(|| Reply::err("Invalid stream ID specified as stream command argument"))
+}
+
+/// Reads where a range begins: an id, `(id` for the one behind it, `-` or `+`.
+pub(super) fn first(text: &Bytes) -> Result<Id, Reply> {
+    match text.strip_prefix(b"(") {
+        Some(text) => id(text, 0)?.next().ok_or_else(|| Reply::err("invalid start ID for the interval")),
+        None => end(text, 0),
+    }
+}
+
+/// Reads where a range ends: an id, `(id` for the one before it, `-` or `+`.
+pub(super) fn last(text: &Bytes) -> Result<Id, Reply> {
+    match text.strip_prefix(b"(") {
+        Some(text) => {
+            id(text, u64::MAX)?.previous().ok_or_else(|| Reply::err("invalid end ID for the interval"))
+        }
+        None => end(text, u64::MAX),
+    }
+}
+
+fn end(text: &[u8], number: u64) -> Result<Id, Reply> {
+    match text {
+        b"-" => Ok(Id::default()),
+        b"+" => Ok(Id::MAX),
+        _ => id(text, number),
+    }
+}
+
+/// The options of XADD and XTRIM.
+pub(super) struct Options {
+    /// Whether the command makes no stream.
+    pub(super) only_known: bool,
+    pub(super) trim: Option<Trim>,
+}
+
+/// Which entries a command leaves, and how many it removes at most.
+pub(super) struct Trim {
+    pub(super) keep: Keep,
+    pub(super) most: usize,
+}
+
+pub(super) enum Keep {
+    Last(usize),
+    From(Id),
+}
+
+impl Options {
+    /// Reads options, and returns what follows them if the command adds an entry.
+    pub(super) fn read(args: &[Bytes], adds: bool) -> Result<(Options, &[Bytes]), Reply> {
+        let natural = |text: &Bytes, name: &str| {
+            let why = || Reply::err(format_args!("The {name} argument must be >= 0."));
+            usize::try_from(integer(text)?).map_err(|_| why())
+        };
+        let (mut only_known, mut keep, mut is_near, mut most, mut rest) = (false, None, false, None, args);
+        while let [option, others @ ..] = rest {
+            rest = match (&*word(option), others) {
+                ("maxlen" | "minid", [_, ..]) if keep.is_some() => {
+                    return Err(Reply::err(
+                        "syntax error, MAXLEN and MINID options at the same time are not compatible",
+                    ));
+                }
+                (name @ ("maxlen" | "minid"), [sign, others @ ..]) => {
+                    let (text, others) = match (&sign[..], others) {
+                        (b"~" | b"=", [text, others @ ..]) => (text, others),
+                        _ => (sign, others),
+                    };
+                    is_near = &sign[..] == b"~";
+                    keep = Some(if name == "maxlen" {
+                        Keep::Last(natural(text, "MAXLEN")?)
+                    } else {
+                        Keep::From(id(text, 0)?)
+                    });
+                    others
+                }
+                ("limit", [count, others @ ..]) => {
+                    most = Some(natural(count, "LIMIT")?);
+                    others
+                }
+                ("nomkstream", _) if adds => {
+                    only_known = true;
+                    others
+                }
+                _ if adds => break,
+                _ => return Err(Reply::err("syntax error")),
+            };
+        }
+        if most.is_some_and(|most| most > 0) && keep.is_none() {
+            return Err(Reply::err(
+                "syntax error, LIMIT cannot be used without specifying a trimming strategy",
+            ));
+        }
+        if most.is_some() && keep.is_some() && !is_near {
+            return Err(Reply::err("syntax error, LIMIT cannot be used without the special ~ option"));
+        }
+        let most = most.or(is_near.then_some(NEAR_MAX)).filter(|&most| most > 0).unwrap_or(usize::MAX);
+        Ok((Options { only_known, trim: keep.map(|keep| Trim { keep, most }) }, rest))
+    }
+}
+
+/// What XREAD asks for.
+pub(super) struct Asked<'a> {
+    pub(super) keys: &'a [Bytes],
+    pub(super) ids: &'a [Bytes],
+    /// How many entries of each stream.
+    pub(super) most: usize,
+    /// How long it waits if there are none; `None` if it does not wait, and `Some(None)` if it waits for ever.
+    pub(super) patience: Option<Option<Duration>>,
+}
+
+/// Reads the arguments of XREAD.
+pub(super) fn streams(args: &[Bytes]) -> Result<Asked<'_>, Reply> {
+    let (mut most, mut patience, mut rest) = (0, None, args);
+    while let [option, others @ ..] = rest {
+        rest = match (&*word(option), others) {
+            ("count", [count, others @ ..]) => {
+                most = integer(count)?.max(0) as usize;
+                others
+            }
+            ("block", [ms, others @ ..]) => {
+                let ms = integer(ms).map_err(|_| Reply::err("timeout is not an integer or out of range"))?;
+                let ms = u64::try_from(ms).map_err(|_| Reply::err("timeout is negative"))?;
+                patience = Some(Some(Duration::from_millis(ms)).filter(|_| ms > 0));
+                others
+            }
+            ("streams", [_, ..]) if !others.len().is_multiple_of(2) => {
+                return Err(Reply::err(
+                    "Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
+                ));
+            }
+            ("streams", [_, ..]) => {
+                let (keys, ids) = others.split_at(others.len() / 2);
+                return Ok(Asked { keys, ids, most: if most == 0 { usize::MAX } else { most }, patience });
+            }
+            _ => return Err(Reply::err("syntax error")),
+        };
+    }
+    Err(Reply::err("syntax error"))
+}
+
+/// How many entries one command removes if `~` leaves that to the server.
+const NEAR_MAX: usize = 10_000;

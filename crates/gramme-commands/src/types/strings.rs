@@ -1,0 +1,319 @@
+//! The commands of Redis's group "string", and GETBIT: each reads its arguments and returns what to do with its keys.
+
+use crate::Access;
+use crate::action::{Action, WRONG_TYPE, value_of};
+use crate::decimal::{Decimal, INFINITE};
+use crate::numbers::{Clock, integer};
+use crate::word;
+use crate::{Draft, Expiry, Looks};
+use bytes::{Bytes, BytesMut};
+use gramme_core::limits::VALUE_BYTES_MAX;
+use gramme_wire::Expect;
+use gramme_wire::resp::Reply;
+
+/// `GET key`.
+pub(crate) fn get(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::Get)
+}
+
+/// `MGET key [key...]`.
+pub(crate) fn mget(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::look(|draft| Reply::Array((0..draft.len()).map(|at| value_of(draft.current(at))).collect())))
+}
+
+/// `STRLEN key`.
+pub(crate) fn strlen(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::look(|draft| Reply::Integer(draft.current(0).bytes().len() as i64)))
+}
+
+/// `GETRANGE key start end`. A negative position counts from the end.
+pub(crate) fn getrange(args: &[Bytes]) -> Result<Action, Reply> {
+    let (start, end) = (integer(&args[2])?, integer(&args[3])?);
+    Ok(Action::look(move |draft| {
+        let value = draft.current(0).value().cloned().unwrap_or_default();
+        let len = value.len() as i64;
+        let place = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
+        let (from, to) = (place(start), place(end).min(len - 1));
+        let is_empty = from > to || (start < 0 && end < 0 && start > end);
+        Reply::Value(if is_empty { Bytes::new() } else { value.slice(from as usize..=to as usize) })
+    }))
+}
+
+/// `GETBIT key offset`. Bit 0 is the highest bit of the first byte.
+pub(crate) fn getbit(args: &[Bytes]) -> Result<Action, Reply> {
+    let Some(offset) = integer(&args[2]).ok().and_then(|offset| u32::try_from(offset).ok()) else {
+        return Err(Reply::err("bit offset is not an integer or out of range"));
+    };
+    Ok(Action::look(move |draft| {
+        let byte = draft.current(0).bytes().get(offset as usize / 8).copied().unwrap_or_default();
+        Reply::Integer((byte >> (7 - offset % 8) & 1).into())
+    }))
+}
+
+/// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
+pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
+    let value = args[2].clone();
+    let Options { expect, get, keep, persists, time } = Options::read(&args[3..])?;
+    if persists {
+        return Err(Reply::err("syntax error"));
+    }
+    let expiry = match time {
+        Some((clock, time)) => clock.expiry("set", time)?,
+        None => Expiry::ByBucket,
+    };
+    if !get && !keep {
+        match expect {
+            None => return Ok(Action::Set(value, expiry)),
+            Some(Expect::Absent) => return Ok(set_new(value, expiry, (Reply::Ok, Reply::Null))),
+            _ => {}
+        }
+    }
+    Ok(Action::change(move |draft| {
+        let held = draft.current(0);
+        if get && held.kind().is_some() {
+            return Reply::Error(WRONG_TYPE.into());
+        }
+        let holds = expect.is_none_or(|expect| held.sibling().is_some() == (expect == Expect::Present));
+        let answer = match (get, holds) {
+            (true, _) => value_of(held),
+            (false, true) => Reply::Ok,
+            (false, false) => Reply::Null,
+        };
+        let expiry = if keep { held.expiry() } else { expiry };
+        if holds {
+            draft.set(0, value.clone(), expiry);
+        }
+        answer
+    }))
+}
+
+/// Sets a key if it has no value. The answers are for a key that was set, and for one that was not.
+fn set_new(value: Bytes, expiry: Expiry, (done, refused): (Reply, Reply)) -> Action {
+    let run = move |draft: &mut Draft<'_>| {
+        if draft.is_there(0) {
+            return refused.clone();
+        }
+        draft.set(0, value.clone(), expiry);
+        done.clone()
+    };
+    Action::Run { looks: Looks::Hopes, access: Access::Write, run: Box::new(run) }
+}
+
+/// `SETNX key value`.
+pub(crate) fn setnx(args: &[Bytes]) -> Result<Action, Reply> {
+    Ok(set_new(args[2].clone(), Expiry::ByBucket, (Reply::Integer(1), Reply::Integer(0))))
+}
+
+/// `SETEX key seconds value`.
+pub(crate) fn setex(args: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::Set(args[3].clone(), Clock::Ex.expiry("setex", &args[2])?))
+}
+
+/// `PSETEX key milliseconds value`.
+pub(crate) fn psetex(args: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::Set(args[3].clone(), Clock::Px.expiry("psetex", &args[2])?))
+}
+
+/// `MSET key value [key value...]`.
+pub(crate) fn mset(args: &[Bytes]) -> Result<Action, Reply> {
+    let values = values("mset", args)?;
+    let run = move |draft: &mut Draft<'_>| {
+        set_all(draft, &values);
+        Reply::Ok
+    };
+    Ok(Action::Run { looks: Looks::Nothing, access: Access::Write, run: Box::new(run) })
+}
+
+/// `MSETNX key value [key value...]`.
+pub(crate) fn msetnx(args: &[Bytes]) -> Result<Action, Reply> {
+    let values = values("msetnx", args)?;
+    let run = move |draft: &mut Draft<'_>| {
+        let is_free = !(0..draft.len()).any(|at| draft.is_there(at));
+        if is_free {
+            set_all(draft, &values);
+        }
+        Reply::Integer(is_free.into())
+    };
+    Ok(Action::Run { looks: Looks::Presence, access: Access::Write, run: Box::new(run) })
+}
+
+fn values(command: &str, args: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
+    if args.len().is_multiple_of(2) {
+        return Err(Reply::err(format_args!("wrong number of arguments for '{command}' command")));
+    }
+    Ok(args[1..].chunks_exact(2).map(|pair| pair[1].clone()).collect())
+}
+
+/// If a key is named twice, its last value counts, as in Redis.
+fn set_all(draft: &mut Draft<'_>, values: &[Bytes]) {
+    for (at, value) in values.iter().enumerate() {
+        draft.set(at, value.clone(), Expiry::ByBucket);
+    }
+}
+
+/// `GETSET key value`.
+pub(crate) fn getset(args: &[Bytes]) -> Result<Action, Reply> {
+    let value = args[2].clone();
+    Ok(Action::change(move |draft| {
+        let answer = value_of(draft.current(0));
+        draft.set(0, value.clone(), Expiry::ByBucket);
+        answer
+    }))
+}
+
+/// `GETDEL key`.
+pub(crate) fn getdel(_: &[Bytes]) -> Result<Action, Reply> {
+    let run = |draft: &mut Draft<'_>| {
+        let answer = value_of(draft.current(0));
+        draft.take(0);
+        answer
+    };
+    Ok(Action::Run { looks: Looks::Values, access: Access::Delete, run: Box::new(run) })
+}
+
+/// `APPEND key value`.
+pub(crate) fn append(args: &[Bytes]) -> Result<Action, Reply> {
+    let more = args[2].clone();
+    Ok(Action::change(move |draft| {
+        let whole = Bytes::from([draft.current(0).bytes(), &more].concat());
+        let len = Reply::Integer(whole.len() as i64);
+        draft.edit(0, whole);
+        len
+    }))
+}
+
+/// `INCR key`.
+pub(crate) fn incr(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::Add(1))
+}
+
+/// `DECR key`.
+pub(crate) fn decr(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::Add(-1))
+}
+
+/// `INCRBY key increment`.
+pub(crate) fn incrby(args: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::Add(integer(&args[2])?))
+}
+
+/// `DECRBY key decrement`.
+pub(crate) fn decrby(args: &[Bytes]) -> Result<Action, Reply> {
+    let by = integer(&args[2])?.checked_neg();
+    by.map(Action::Add).ok_or_else(|| Reply::err("decrement would overflow"))
+}
+
+/// `INCRBYFLOAT key increment`.
+pub(crate) fn incrbyfloat(args: &[Bytes]) -> Result<Action, Reply> {
+    let by = Decimal::read(&args[2]);
+    Ok(Action::change(move |draft| {
+        let held = draft.current(0).value().map_or(Some(Decimal::default()), |value| Decimal::read(value));
+        let Some((held, by)) = held.zip(by.clone()) else { return Reply::err("value is not a valid float") };
+        let Some(sum) = held.plus(by) else { return Reply::err(INFINITE) };
+        let text = Bytes::from(sum.to_string());
+        draft.edit(0, text.clone());
+        Reply::Value(text)
+    }))
+}
+
+/// `SETRANGE key offset value`. If the old value ends before the offset, zeros fill the gap.
+pub(crate) fn setrange(args: &[Bytes]) -> Result<Action, Reply> {
+    let part = args[3].clone();
+    let Ok(offset) = usize::try_from(integer(&args[2])?) else {
+        return Err(Reply::err("offset is out of range"));
+    };
+    let end = offset.saturating_add(part.len());
+    Ok(Action::change(move |draft| {
+        let held = draft.current(0).bytes();
+        if part.is_empty() {
+            return Reply::Integer(held.len() as i64);
+        }
+        if end > VALUE_BYTES_MAX {
+            let why = "string exceeds maximum allowed size (proto-max-bulk-len)";
+            return if end > REDIS_STRING_BYTES_MAX {
+                Reply::err(why)
+            } else {
+                Reply::Unsupported(why.into())
+            };
+        }
+        let mut whole = BytesMut::from(held);
+        whole.resize(whole.len().max(end), 0);
+        whole[offset..end].copy_from_slice(&part);
+        let len = Reply::Integer(whole.len() as i64);
+        draft.edit(0, whole.freeze());
+        len
+    }))
+}
+
+/// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`.
+pub(crate) fn getex(args: &[Bytes]) -> Result<Action, Reply> {
+    let expiry = match Options::read(&args[2..])? {
+        Options { expect: None, get: false, keep: false, persists, time } => match time {
+            // As in Redis, a wrong time is an error only if there is a key.
+            Some((clock, time)) => clock.expiry("getex", time),
+            None if persists => Ok(Expiry::Never),
+            None => return Ok(Action::Get),
+        },
+        _ => return Err(Reply::err("syntax error")),
+    };
+    Ok(Action::change(move |draft| {
+        let held = draft.current(0);
+        let (answer, is_lasting) = (value_of(held), held.expiry() == Expiry::Never);
+        match &expiry {
+            _ if answer == Reply::Null => {}
+            Err(refusal) => return refusal.clone(),
+            Ok(Expiry::Never) if is_lasting => {}
+            Ok(expiry) => draft.expire(0, *expiry),
+        }
+        answer
+    }))
+}
+
+/// The options of SET and GETEX, in any order. Repeating an option changes nothing.
+#[derive(Default)]
+struct Options<'a> {
+    expect: Option<Expect>,
+    get: bool,
+    keep: bool,
+    persists: bool,
+    time: Option<(Clock, &'a Bytes)>,
+}
+
+impl<'a> Options<'a> {
+    fn read(args: &'a [Bytes]) -> Result<Options<'a>, Reply> {
+        let mut options = Options::default();
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
+            let fits = match &*word(arg) {
+                "nx" => options.expect.replace(Expect::Absent).is_none_or(|it| it == Expect::Absent),
+                "xx" => options.expect.replace(Expect::Present).is_none_or(|it| it == Expect::Present),
+                "get" => {
+                    options.get = true;
+                    true
+                }
+                "keepttl" => {
+                    options.keep = true;
+                    options.time.is_none()
+                }
+                "persist" => {
+                    options.persists = true;
+                    options.time.is_none()
+                }
+                other => match (Clock::named(other), args.next()) {
+                    (Some(clock), Some(time)) => {
+                        let before = options.time.replace((clock, time));
+                        !options.keep && !options.persists && before.is_none_or(|(before, _)| before == clock)
+                    }
+                    _ => false,
+                },
+            };
+            if !fits {
+                return Err(Reply::err("syntax error"));
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// The longest string that Redis takes.
+const REDIS_STRING_BYTES_MAX: usize = 512 << 20;

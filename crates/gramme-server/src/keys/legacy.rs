@@ -1,0 +1,414 @@
+//! Runs commands over keys: reads what they look at, runs them in order on a draft of it, and writes each key that they
+//! have changed once. No other code of the Redis door writes keys.
+//!
+//! If the answer of a command depends on what a key holds, the key is written only if it has not changed since. If another
+//! client has changed it, the key is read again, and all commands run again on its new value. Values are written before
+//! keys are deleted, so that a reader always finds a renamed key under one of its names.
+
+mod busy;
+mod write;
+
+use super::client::KeyClient;
+use super::current::current;
+use super::turn::Turn;
+use crate::script_timer;
+use crate::service::of_several;
+pub(crate) use busy::BusyKeys;
+use busy::Part;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use gramme_commands::{
+    Budget, Change, Current, Draft, Interrupt, KeyCommand, Looks, Over, Source, new_sibling, script, seed_of,
+};
+use gramme_core::bucket::BucketSettings;
+use gramme_core::limits::{SCRIPT_MS, SCRIPT_VISITS_MAX, UNREAD_PAUSE_BYTES};
+use gramme_core::record::Content;
+use gramme_core::{Context, Key, Outcome, Sibling};
+use gramme_node::request::Got;
+use gramme_wire::resp::Reply;
+use gramme_wire::{Failure, Reason};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::SemaphorePermit;
+
+/// The reasons why commands get no answers of their own.
+pub(crate) enum Refusal {
+    /// A watched key has changed since its client saw it. Nothing was written.
+    Changed,
+    /// The cluster could not run the commands. The failure says whether something may have been written.
+    Failed(Box<Failure>),
+}
+
+/// The keys that were read, with what they held.
+pub(crate) type Found = BTreeMap<Key, Got>;
+
+/// What has become of commands.
+pub(crate) struct Committed {
+    /// The reply of each command, or the reason why one of its keys could not be written.
+    pub(crate) answers: Vec<Result<Reply, Box<Failure>>>,
+    /// The keys that may have changed.
+    pub(crate) changed: Vec<Key>,
+    /// The pattern for which a script needs the reply of KEYS.
+    wanted_listing: Option<Bytes>,
+}
+
+/// The keys that were read, as they are at one time.
+struct Snapshot<'f>(&'f Found, u64);
+
+impl Source for Snapshot<'_> {
+    fn load(&mut self, key: &Key) -> Option<Option<Sibling>> {
+        let got = self.0.get(key)?;
+        Some(Current::from_record(&got.record, got.mode, self.1).sibling().cloned())
+    }
+}
+
+/// Runs one command over the keys of a bucket. Returns its reply, or the pattern for which a script lacks a listing.
+pub(crate) async fn commit_one(
+    client: &KeyClient<'_>,
+    command: &KeyCommand,
+    listings: &[(Bytes, Reply)],
+) -> Result<Result<Reply, Bytes>, Box<Failure>> {
+    match commit(client, &[command], Found::new(), &|_| false, 0, Some(listings)).await {
+        Ok(Committed { wanted_listing: Some(pattern), .. }) => Ok(Err(pattern)),
+        Ok(mut committed) => {
+            committed.answers.pop().unwrap_or_else(|| Err(busy(Outcome::NotApplied))).map(Ok)
+        }
+        Err(Refusal::Failed(failure)) => Err(failure),
+        Err(Refusal::Changed) => Err(busy(Outcome::NotApplied)),
+    }
+}
+
+/// Runs commands over the keys of one bucket. `found` has the keys that were read already. If a watched key changes before
+/// anything is written, nothing is. `replied` is the size of the replies that their transaction has already.
+pub(crate) async fn commit(
+    client: &KeyClient<'_>,
+    commands: &[&KeyCommand],
+    found: Found,
+    is_watched: &dyn Fn(&Key) -> bool,
+    replied: usize,
+    listings: Option<&[(Bytes, Reply)]>,
+) -> Result<Committed, Refusal> {
+    let seed = client.shard.random.word();
+    let settings = bucket_of(commands).map(|bucket| client.shard.node.settings(bucket));
+    let ttl_ms = settings.as_ref().map_or(0, |settings| settings.ttl_ms);
+    let mut now_ms = 0;
+    let mut work = Work {
+        client,
+        is_watched,
+        settings,
+        found,
+        written: BTreeMap::new(),
+        failed: BTreeMap::new(),
+        turn: None,
+    };
+    let mut unread = unread(commands, &work.found);
+    // Other commands may look at the values too.
+    let only_presence =
+        matches!(commands, [one] if matches!(one.looks(), Looks::Nothing | Looks::Hopes | Looks::Presence));
+    let queues = &client.shard.service.redis.busy;
+    let written = || commands.iter().filter(|it| it.writes()).flat_map(|it| it.keys());
+    let mut alone = queues.wait(written().cloned()).await;
+    let mut has_queued = false;
+    let mut discoveries = 0;
+    for _ in 0..ATTEMPTS_MAX {
+        work.read(unread, only_presence).await?;
+        if work.written.is_empty() {
+            now_ms = work.now_ms();
+        }
+        let mut snapshot = Snapshot(&work.found, now_ms);
+        let mut draft = Draft::new(&mut snapshot, now_ms, SCRIPT_LIMITS);
+        work.found.keys().for_each(|key| _ = draft.load(key));
+        (draft.ttl_ms, draft.listings) = (ttl_ms, listings.unwrap_or_default().to_vec());
+        draft.budget = Budget::new(client.shard.service.memory.budget.buffer_bytes(usize::MAX), replied);
+        let mut answers = Vec::with_capacity(commands.len());
+        let mut turn = (commands.len() > 1).then(Turn::begin);
+        for (position, command) in commands.iter().enumerate() {
+            answers.push(draft.run(command, seed_of(seed, position)));
+            if let Some(limit) = draft.budget.exceeded() {
+                return Err(work.refusal(Reason::Invalid(limit.to_string())));
+            }
+            if let Some(turn) = &mut turn {
+                // Only a few transactions at a time may keep large replies while others run.
+                if draft.budget.replied() > UNREAD_PAUSE_BYTES && work.turn.is_none() {
+                    work.turn = client.shard.service.redis.unread.turn(&client.shard.metrics).await;
+                }
+                turn.step().await;
+            }
+        }
+        let wanted_listing = match draft.take_interrupt() {
+            Some(Interrupt::NeedsListing(pattern)) => Some(pattern),
+            _ => None,
+        };
+        unread = match draft.into_changes() {
+            Ok(changes) => {
+                let part = changes.iter().find_map(|(key, change)| Some((key.clone(), part_of(change)?)));
+                let stale = match &part {
+                    Some(part) if !has_queued && queues.has(part) => vec![part.0.clone()],
+                    _ => work.write(changes).await?,
+                };
+                if !stale.is_empty() {
+                    drop(alone);
+                    // The command ahead in the queue may be waiting for this turn.
+                    work.turn = None;
+                    let whole = written().cloned().chain(stale.clone()).map(|key| (key, Part::Whole));
+                    alone = match part {
+                        Some(part) => queues.queue([part].into_iter()).await,
+                        None => queues.queue(whole).await,
+                    };
+                    has_queued = true;
+                }
+                stale
+            }
+            Err(lacking) => {
+                unread = lacking;
+                discoveries += 1;
+                continue;
+            }
+        };
+        if unread.is_empty() {
+            let answers = answers
+                .into_iter()
+                .zip(commands)
+                .map(|(reply, command)| work.outcome(command, reply))
+                .collect();
+            let changed = work.written.into_keys().chain(work.failed.into_keys()).collect();
+            return Ok(Committed { answers, changed, wanted_listing });
+        }
+    }
+    if discoveries == ATTEMPTS_MAX {
+        return Err(work.refusal(Reason::Invalid(format!(
+            "the script ran {ATTEMPTS_MAX} times and each time used further keys that it has not named: name them in KEYS"
+        ))));
+    }
+    let outcome = if work.written.is_empty() { Outcome::NotApplied } else { Outcome::MaybeApplied };
+    Err(Refusal::Failed(busy(outcome)))
+}
+
+/// Returns the bucket whose settings matter to these commands: a later command may look at the expiry that the bucket gave
+/// to an earlier one, and of several values none is written if one is too large.
+fn bucket_of<'c>(commands: &[&'c KeyCommand]) -> Option<&'c str> {
+    let has_several = commands.len() > 1 || commands.iter().any(|command| command.keys().count() > 1);
+    let first = commands.iter().flat_map(|command| command.keys()).next()?;
+    has_several.then(|| first.bucket())
+}
+
+/// Returns the keys that must be read first: those that a command looks at before an earlier command has set them. Keys
+/// in `found` are left out.
+fn unread(commands: &[&KeyCommand], found: &Found) -> Vec<Key> {
+    let (mut unread, mut set) = (BTreeSet::new(), BTreeSet::new());
+    for command in commands {
+        let keys = command.keys();
+        match command.looks() {
+            Looks::Nothing => set.extend(keys),
+            Looks::Hopes if commands.len() == 1 => {}
+            _ => unread.extend(keys.filter(|key| !set.contains(key) && !found.contains_key(key))),
+        }
+    }
+    unread.into_iter().cloned().collect()
+}
+
+/// Returns the part of a key that a change relies on, if that is not the whole.
+fn part_of(change: &Change) -> Option<Part> {
+    match (change.over, &change.edits) {
+        (Over::Elements(Some(index)), _) => Some(Part::Index(index)),
+        (Over::Elements(None), Some((edits, _))) => Some(Part::Element(edits.list.first()?.name.clone())),
+        _ => None,
+    }
+}
+
+struct Work<'e, 'c> {
+    client: &'e KeyClient<'c>,
+    is_watched: &'e dyn Fn(&Key) -> bool,
+    settings: Option<BucketSettings>,
+    /// What the keys held before the commands.
+    found: Found,
+    /// The changes that were written, and the contexts of those writes.
+    written: BTreeMap<Key, (Change, Context)>,
+    failed: BTreeMap<Key, Failure>,
+    /// Held while many bytes of values are gathered.
+    turn: Option<SemaphorePermit<'e>>,
+}
+
+impl Work<'_, '_> {
+    async fn read(&mut self, keys: Vec<Key>, only_presence: bool) -> Result<(), Refusal> {
+        let mut bytes: usize = self.found.values().map(bytes_of).sum();
+        let (unread, mut left) = (&self.client.shard.service.redis.unread, &keys[..]);
+        while !left.is_empty() {
+            if bytes > UNREAD_PAUSE_BYTES && self.turn.is_none() {
+                self.turn = unread.turn(&self.client.shard.metrics).await;
+            }
+            let together = unread.together(keys.len() - left.len(), bytes).min(left.len());
+            let (some, rest) = left.split_at(together);
+            left = rest;
+            for (key, got) in some.iter().zip(join_all(some.iter().map(|key| self.client.read(key))).await) {
+                match got {
+                    // A large collection takes no memory here, and its size says how long a delete may take.
+                    Ok(got) if only_presence && got.record.large_collections().next().is_none() => {
+                        let got = Got { record: got.record.without_values(), ..got };
+                        self.found.insert(key.clone(), got);
+                    }
+                    Ok(got) => {
+                        bytes += bytes_of(&got);
+                        self.found.insert(key.clone(), got);
+                    }
+                    Err(failure) if self.written.is_empty() => return Err(Refusal::Failed(failure)),
+                    Err(failure) => _ = self.failed.insert(key.clone(), *failure),
+                }
+            }
+            let bytes_max = self.client.shard.service.memory.budget.command_bytes();
+            if bytes > bytes_max && keys.len() > 1 && self.written.is_empty() {
+                return Err(refused(Reason::Invalid(format!(
+                    "the values have more than {bytes_max} bytes together: take fewer keys at once"
+                ))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the changes. Returns the keys that other clients have changed meanwhile.
+    async fn write(&mut self, mut wanted: BTreeMap<Key, Change>) -> Result<Vec<Key>, Refusal> {
+        for key in self.written.keys().filter(|key| !wanted.contains_key(key)).cloned().collect::<Vec<_>>() {
+            let before = self.before(&key);
+            wanted.insert(key, before);
+        }
+        wanted.retain(|key, change| {
+            let is_done = self.written.get(key).is_some_and(|(written, _)| written == change);
+            !is_done && !self.failed.contains_key(key)
+        });
+        if wanted.values().any(Change::needs_numbers) {
+            super::needs_numbers(&self.client.shard.service).await.map_err(Refusal::Failed)?;
+        }
+        if self.written.is_empty() {
+            self.check_sizes(&wanted)?;
+        }
+        let mut stale = Vec::new();
+        for turn in self.turns(wanted) {
+            if let Some(failure) = self.failed.values().next() {
+                // After a failed write nothing more is written. A later turn might delete a value that could not be
+                // copied to another key, and other writes would probably wait in vain for the same nodes.
+                let failure = Failure { outcome: Outcome::NotApplied, ..failure.clone() };
+                self.failed.extend(turn.into_iter().map(|(key, _)| (key, failure.clone())));
+                continue;
+            }
+            if !stale.is_empty() && turn[0].1.takes_away() {
+                break;
+            }
+            let done = join_all(turn.iter().map(|(key, change)| self.write_one(key, change))).await;
+            for ((key, change), done) in turn.into_iter().zip(done) {
+                match done {
+                    Ok(done) => _ = self.written.insert(key, (change, done.context)),
+                    Err(failure)
+                        if failure.reason != Reason::Unexpected || failure.outcome != Outcome::NotApplied =>
+                    {
+                        self.failed.insert(key, *failure);
+                    }
+                    Err(_) if !(self.is_watched)(&key) => stale.push(key),
+                    Err(_) if self.written.is_empty() => return Err(Refusal::Changed),
+                    Err(failure) => _ = self.failed.insert(key, *failure),
+                }
+            }
+            let is_untouched = self.written.is_empty()
+                && self.failed.values().all(|failure| failure.outcome == Outcome::NotApplied);
+            if let Some(failure) = self.failed.values().next().filter(|_| is_untouched) {
+                return Err(Refusal::Failed(Box::new(failure.clone())));
+            }
+        }
+        Ok(stale)
+    }
+
+    /// Returns the change that gives a key back what it held before the commands: an earlier run of them has written the key,
+    /// and this run leaves it as it is.
+    fn before(&self, key: &Key) -> Change {
+        let held = self.found.get(key).and_then(|got| current(got).sibling());
+        let (sibling, over) = match held {
+            Some(held) => (held.clone(), Over::Same(held.stamp)),
+            None => (new_sibling(Content::Tombstone, 0, 0), Over::Unchanged),
+        };
+        Change { sibling, by_bucket: false, over, sum: None, edits: None }
+    }
+
+    /// Divides the writes into turns. The writes of one turn go out at the same time. Values come before deletions, so that an item
+    /// which moves to another list is never in neither. Watched keys come first and one by one, since a change of a watched key
+    /// still stops the whole transaction.
+    fn turns(&self, wanted: BTreeMap<Key, Change>) -> Vec<Vec<(Key, Change)>> {
+        let mut turns: Vec<Vec<(Key, Change)>> = Vec::new();
+        let rank = |(key, change): &(Key, Change)| (change.takes_away(), !(self.is_watched)(key));
+        let mut wanted: Vec<(Key, Change)> = wanted.into_iter().collect();
+        wanted.sort_by_cached_key(rank);
+        for one in wanted {
+            match turns.last_mut() {
+                Some(turn) if rank(&one).1 && rank(&turn[0]) == rank(&one) && turn.len() < TOGETHER => {
+                    turn.push(one)
+                }
+                _ => turns.push(vec![one]),
+            }
+        }
+        turns
+    }
+
+    /// Returns the present time, but none before the reads: what had expired then has expired now.
+    fn now_ms(&self) -> u64 {
+        let now_ms = self.client.shard.service.cluster.time_ms();
+        self.found.values().map(|got| got.now_ms).fold(now_ms, u64::max)
+    }
+
+    /// Refuses all writes if the homes would refuse one for its size.
+    fn check_sizes(&self, wanted: &BTreeMap<Key, Change>) -> Result<(), Refusal> {
+        let max = match (&self.settings, wanted.keys().next()) {
+            (Some(settings), _) => settings.value_bytes_max,
+            (None, Some(key)) if wanted.len() > 1 => {
+                self.client.shard.node.settings(key.bucket()).value_bytes_max
+            }
+            (None, _) => return Ok(()),
+        };
+        wanted.values().try_for_each(|change| change.check_size(max)).map_err(refused)
+    }
+
+    /// Returns the refusal of commands that an earlier run may have written some keys for.
+    fn refusal(&self, reason: Reason) -> Refusal {
+        let is_untouched = self.written.is_empty() && self.failed.is_empty();
+        let outcome = if is_untouched { Outcome::NotApplied } else { Outcome::MaybeApplied };
+        Refusal::Failed(Box::new(Failure { outcome, ..Failure::not_applied(reason) }))
+    }
+
+    /// Returns the answer of a command, or the failure of one of its keys.
+    fn outcome(&self, command: &KeyCommand, answer: Reply) -> Result<Reply, Box<Failure>> {
+        let mut keys = command.keys();
+        let failure = match command.looks() {
+            _ if self.failed.is_empty() => None,
+            Looks::Anything => self.failed.values().next(),
+            _ => keys.find_map(|key| self.failed.get(key)),
+        };
+        let Some(failure) = failure else { return Ok(answer) };
+        let may_be_there = |key: &Key| {
+            self.written.contains_key(key)
+                || self.failed.get(key).is_some_and(|failure| failure.outcome != Outcome::NotApplied)
+        };
+        let has_written = match command.looks() {
+            Looks::Anything => self.written.keys().chain(self.failed.keys()).any(may_be_there),
+            _ => command.keys().any(may_be_there),
+        };
+        Err(of_several(Box::new(failure.clone()), has_written))
+    }
+}
+
+/// Returns how many bytes the values of a key have. Those of a collection are shared with the node's own copy.
+fn bytes_of(got: &Got) -> usize {
+    let value = |sibling: &Sibling| sibling.live_value(0).map_or(0, Bytes::len);
+    got.record.siblings().iter().map(value).sum()
+}
+
+fn refused(reason: Reason) -> Refusal {
+    Refusal::Failed(Box::new(Failure::not_applied(reason)))
+}
+
+/// Returns the failure of commands whose keys others kept changing.
+fn busy(outcome: Outcome) -> Box<Failure> {
+    Box::new(Failure { outcome, ..Failure::not_applied(Reason::Unexpected) })
+}
+
+/// How many keys of one command are read or written at the same time.
+pub(crate) const TOGETHER: usize = 64;
+/// How often commands begin again because other clients change the same keys.
+const ATTEMPTS_MAX: usize = 128;
+const SCRIPT_LIMITS: script::Limits =
+    script::Limits { time_ms: SCRIPT_MS, visits_max: SCRIPT_VISITS_MAX, meter: script_timer::start };

@@ -1,0 +1,155 @@
+//! Writes one key that commands have changed: makes a put of the change, and finds out what has become of it.
+
+use super::Work;
+use crate::keys::{current, unchanged};
+use bytes::Bytes;
+use gramme_commands::{Change, Expires, Expiry, Over};
+use gramme_core::bucket::Mode;
+use gramme_core::collection::{Edits, Expected, elements_of};
+use gramme_core::limits::{LOOKS_MAX, REQUEST_MS, REQUEST_MS_MAX, SPENT_MAX, THAW_MS, elements_ms};
+use gramme_core::record::Content;
+use gramme_core::{Key, Outcome, RequestId, collection};
+use gramme_node::request::Got;
+use gramme_wire::{Done, Expect, Failure, Put, Reason};
+use std::time::Duration;
+
+impl Work<'_, '_> {
+    pub(super) async fn write_one(&self, key: &Key, change: &Change) -> Result<Done, Box<Failure>> {
+        let delivery = self.client.begin_delivery(key, change, self.found.get(key));
+        let done = self.write_surely(key, change).await;
+        self.client.follow_delivery(delivery, &done);
+        done
+    }
+
+    /// Writes a key. If the answer is that the key has changed, it may be this write that has changed it: at a home whose answer
+    /// came too late. The homes know it again.
+    async fn write_surely(&self, key: &Key, change: &Change) -> Result<Done, Box<Failure>> {
+        let put = self.put(key, change);
+        let again = put.expect.is_some().then(|| Put { retry: true, ..put.clone() });
+        let timeout_ms = time_for(&put, self.found.get(key));
+        let mut done = self.client.write_as(put, timeout_ms).await;
+        let Some(again) = again else { return done };
+        for _ in 0..LOOKS_MAX {
+            // An earlier write of a very large collection may have frozen a node. A write with a condition cannot come too late.
+            if self.written.is_empty()
+                || !done
+                    .as_ref()
+                    .is_err_and(|it| (&it.reason, it.outcome) == (&Reason::Frozen, Outcome::NotApplied))
+            {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(2 * THAW_MS)).await;
+            done = self.client.write_as(again.clone(), timeout_ms).await;
+        }
+        let Err(failure) = &done else { return done };
+        if failure.reason != Reason::Unexpected || failure.outcome == Outcome::NotApplied {
+            return done;
+        }
+        match self.client.write_as(again.clone(), timeout_ms).await {
+            Err(_) if self.is_unknown(key, &again).await => {
+                Err(Box::new(Failure::not_applied(Reason::Unexpected)))
+            }
+            // The client has set no condition, so it hears of the silence.
+            Err(_) => done.map_err(|failure| Box::new(Failure { reason: Reason::Unavailable, ..*failure })),
+            applied => applied,
+        }
+    }
+
+    /// Returns whether the homes of a key have surely not carried out a write: they still remember what was there before, and so all
+    /// later writes, but not this one.
+    async fn is_unknown(&self, key: &Key, put: &Put) -> bool {
+        let Ok(now) = self.client.read(key).await else { return false };
+        let knows = |write: RequestId| {
+            now.record.sibling_of(write).is_some()
+                || now.record.spent().iter().any(|spent| spent.request == write)
+        };
+        let remembers = match self.found.get(key).and_then(|got| got.record.siblings().last()) {
+            Some(read) => knows(read.request),
+            None => now.record.spent().len() < SPENT_MAX,
+        };
+        remembers && !knows(put.request)
+    }
+
+    fn put(&self, key: &Key, change: &Change) -> Put {
+        let Change { sibling, by_bucket, over, sum, edits } = change;
+        let expiry = match sibling.expires_ms() {
+            _ if *by_bucket => Expiry::ByBucket,
+            None => Expiry::Never,
+            Some(at) => Expiry::At(at),
+        };
+        // Another run of the commands may have written the number already. Then this write replaces it.
+        let sum = sum.filter(|_| !self.written.contains_key(key));
+        let extends = match over {
+            Over::Same(stamp) => Some(*stamp),
+            _ => sum.filter(|sum| sum.expires).map(|_| sibling.stamp),
+        };
+        let found = self.found.get(key);
+        let (context, expect) = match (self.written.get(key), over) {
+            (Some((_, seen)), _) => (Some(seen.clone()), None),
+            (None, _) if (self.is_watched)(key) => (None, found.map(unchanged)),
+            (None, Over::Anything) => (None, None),
+            (None, Over::Found | Over::Same(_)) => (found.map(|got| got.context.clone()), None),
+            (None, Over::Elements(index)) if let Some((edits, _)) = edits => {
+                let held = found.and_then(|got| current(got).sibling()).and_then(elements_of);
+                (None, Some(Expect::Elements(Expected::of(held.map(|it| &**it), edits, *index))))
+            }
+            (None, Over::Unchanged | Over::Elements(_)) => {
+                (None, Some(found.map_or(Expect::Absent, unchanged)))
+            }
+        };
+        // Another run of the commands may have changed other elements. What others have added since then stays.
+        let again = self.written.get(key).and_then(|(written, _)| {
+            let edits = collection::difference(&written.sibling, sibling)?;
+            Some((edits, written.sibling.expires_ms() != sibling.expires_ms()))
+        });
+        let edits = again.or_else(|| match (edits, over) {
+            (Some((edits, expires)), _) => Some((edits.clone(), *expires == Expires::Changed)),
+            (None, Over::Same(_)) => None,
+            (None, _) => collection::whole(sibling).map(|whole| (whole, false)),
+        });
+        if let Some((edits, expires)) = edits {
+            let extends = expires.then_some(sibling.stamp);
+            // The coordinator may have missed writes that the commands have seen. It fetches them first.
+            let context =
+                context.or_else(|| found.filter(|_| expect.is_none()).map(|got| got.context.clone()));
+            let put = self.client.put_until(key, Content::Value(Bytes::new()), expiry);
+            return Put { context, expect, extends, edits: Some(edits), ..put };
+        }
+        // A collection of which only the time to live changes sends no elements.
+        let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
+        let put = match (&sibling.content, over) {
+            (Content::Tombstone, _) => {
+                Put { edits: found.and_then(clearing), ..self.client.put(key, Content::Tombstone) }
+            }
+            // The time to live counts from the stamp, which stays.
+            (_, Over::Same(_)) => {
+                Put { ttl_ms: Some(sibling.ttl_ms), ..self.client.put(key, Content::Value(value)) }
+            }
+            _ => self.client.put_until(key, Content::Value(value), expiry),
+        };
+        Put {
+            content_type: sibling.content_type.clone(),
+            meta: sibling.meta.iter().filter(|(name, _)| !name.starts_with(b"\0")).cloned().collect(),
+            context,
+            expect,
+            extends,
+            adds: sum.map(|sum| sum.by),
+            ..put
+        }
+    }
+}
+
+/// Returns how many milliseconds a write may take. Each of two coordinators has time for the elements that it stores and removes.
+fn time_for(put: &Put, found: Option<&Got>) -> u64 {
+    let replaces = put.edits.as_ref().is_none_or(|edits| edits.clears);
+    let replaced = found.filter(|_| replaces).into_iter().flat_map(|got| got.record.large_collections());
+    let removal_ms: u64 = replaced.map(|elements| elements_ms(elements.len(), 0)).sum();
+    (REQUEST_MS + 2 * (put.work_ms() + removal_ms)).min(REQUEST_MS_MAX)
+}
+
+/// Returns the edits with which a delete goes if the key holds a collection. Then its first home coordinates the delete, as it does
+/// all other changes, and has all elements that the commands have seen.
+fn clearing(got: &Got) -> Option<Edits> {
+    let kind = current(got).kind().filter(|_| got.mode == Mode::Lww)?;
+    Some(Edits { kind, clears: true, list: Vec::new() })
+}

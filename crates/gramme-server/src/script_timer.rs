@@ -1,0 +1,32 @@
+//! Measures the processor time of scripts.
+
+use gramme_commands::script::Timer;
+use rustix::time::{ClockId, clock_gettime};
+use std::time::{Duration, Instant};
+
+/// Starts a timer that is up once this thread has had so many milliseconds of processor time.
+///
+/// Reading the processor time takes a system call. So the timer first lets a millisecond pass, which most scripts never reach, and
+/// afterwards reads it only when the time can be up.
+pub(crate) fn start(time_ms: u64) -> Timer {
+    let allowed = Duration::from_millis(time_ms);
+    let (mut earliest, mut end) = (Instant::now() + UNMEASURED.min(allowed), None);
+    Box::new(move || {
+        let now = Instant::now();
+        if now < earliest {
+            return false;
+        }
+        let used = processor_time();
+        let left = end.get_or_insert(used + allowed.saturating_sub(UNMEASURED)).checked_sub(used);
+        earliest = now + left.unwrap_or_default();
+        left.is_none()
+    })
+}
+
+fn processor_time() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// The beginning of a script, which counts as processor time without a measurement.
+const UNMEASURED: Duration = Duration::from_millis(1);

@@ -1,0 +1,30 @@
+//! Formats floating-point numbers as Redis does.
+
+/// Returns the shortest text that is read back as the same number, as Redis 7.2 lays it out.
+pub fn double_text(number: f64) -> String {
+    if number == 0.0 || number.fract() == 0.0 && number.abs() <= WHOLE_MAX {
+        return (number as i64).to_string();
+    }
+    if !number.is_finite() {
+        return number.to_string();
+    }
+    let text = format!("{number:e}");
+    let (sign, text) = text.strip_prefix('-').map_or(("", &*text), |text| ("-", text));
+    let (digits, exponent) = text.split_once('e').unwrap_or((text, "0"));
+    let (digits, exponent) = (digits.replace('.', ""), exponent.parse::<i32>().unwrap_or_default());
+    let (count, behind) = (digits.len() as i32, digits.len() as i32 - 1 - exponent);
+    if behind <= 0 && exponent < count + 7 {
+        format!("{sign}{digits}{}", "0".repeat(-behind as usize))
+    } else if behind > 0 && (behind < 7 || exponent.abs() < 4) {
+        let digits = format!("{digits:0>width$}", width = behind as usize + 1);
+        let (whole, rest) = digits.split_at(digits.len() - behind as usize);
+        format!("{sign}{whole}.{rest}")
+    } else {
+        let (first, rest) = digits.split_at(1);
+        let point = if rest.is_empty() { "" } else { "." };
+        format!("{sign}{first}{point}{rest}e{exponent:+}")
+    }
+}
+
+/// Up to here Redis prints whole numbers with all their digits.
+const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;

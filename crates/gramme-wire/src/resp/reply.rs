@@ -1,0 +1,192 @@
+//! The reply to a command, before it is encoded.
+
+use super::{Replies, Version, double_text};
+use crate::{Failure, Reason};
+use bytes::Bytes;
+use gramme_core::Outcome;
+use gramme_core::limits::REPLY_ELEMENT_BYTES;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Reply {
+    Ok,
+    Null,
+    /// A null in place of an array.
+    NoArray,
+    Integer(i64),
+    Boolean(bool),
+    /// A number that may have a fraction, or be infinite.
+    Double(f64),
+    Simple(&'static str),
+    /// What a script gives for a state, such as OK.
+    Status(String),
+    Value(Bytes),
+    Text(String),
+    /// A text that a client may show to people unchanged.
+    Verbatim(String),
+    Array(Vec<Reply>),
+    Set(Vec<Reply>),
+    Map(Vec<(Reply, Reply)>),
+    /// Members with their scores, or fields with their values. In RESP2 they follow each other in one array.
+    Pairs(Vec<(Reply, Reply)>),
+    /// Keys with what was found in each. In RESP2 each has an array of its own.
+    ByKey(Vec<(Reply, Reply)>),
+    /// A message that RESP3 keeps apart from answers, such as a confirmed subscription.
+    Push(Vec<Reply>),
+    /// Several answers to one command, one after another.
+    Several(Vec<Reply>),
+    /// An answer with its own label for the metrics.
+    Counted(RequestResult, Box<Reply>),
+    /// An error, whose text begins with its code.
+    Error(String),
+    /// An error with the code `ERR` for a limit or a missing feature that Redis does not have. It aborts a script.
+    Unsupported(String),
+    /// The cluster could not carry out the command.
+    Failed(Box<Failure>),
+}
+
+/// The ways in which a door answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum RequestResult {
+    Ok,
+    NotFound,
+    /// The key has several values, which only the client can reconcile.
+    Siblings,
+    /// The request itself was invalid. Nothing was changed.
+    Refused,
+    /// The cluster could not carry out the request. Nothing was changed.
+    NotApplied,
+    /// The cluster could not complete the write, and a part of it may exist.
+    MaybeApplied,
+}
+
+impl RequestResult {
+    pub fn as_str(self) -> &'static str {
+        ["ok", "not_found", "siblings", "refused", "not_applied", "maybe_applied"][self as usize]
+    }
+}
+
+impl Reply {
+    /// Returns an error with the code `ERR`.
+    pub fn err(text: impl std::fmt::Display) -> Reply {
+        Reply::Error(format!("ERR {text}"))
+    }
+
+    /// Returns an array of short texts.
+    pub fn texts<T: Into<String>>(texts: impl IntoIterator<Item = T>) -> Reply {
+        Reply::Array(texts.into_iter().map(|text| Reply::Text(text.into())).collect())
+    }
+
+    /// Returns an array of values.
+    pub fn values(values: impl IntoIterator<Item = Bytes>) -> Reply {
+        Reply::Array(values.into_iter().map(Reply::Value).collect())
+    }
+
+    /// Returns the bytes that the reply counts for against the limits of replies.
+    pub fn size(&self) -> usize {
+        let content = match self {
+            Reply::Value(value) => value.len(),
+            Reply::Status(text)
+            | Reply::Text(text)
+            | Reply::Verbatim(text)
+            | Reply::Error(text)
+            | Reply::Unsupported(text) => text.len(),
+            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) | Reply::Several(items) => {
+                items.iter().map(Reply::size).sum()
+            }
+            Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::ByKey(pairs) => {
+                pairs.iter().map(|(name, value)| name.size() + value.size()).sum()
+            }
+            Reply::Counted(_, reply) => reply.size(),
+            _ => 0,
+        };
+        REPLY_ELEMENT_BYTES + content
+    }
+
+    /// Encodes the answer and appends it to the replies.
+    pub fn write(&self, replies: &mut Replies<'_>) {
+        match self {
+            Reply::Ok => replies.ok(),
+            Reply::Null => replies.null(),
+            Reply::NoArray => replies.null_array(),
+            Reply::Integer(value) => replies.integer(*value),
+            Reply::Boolean(value) => replies.boolean(*value),
+            Reply::Double(value) => replies.double(&double_text(*value)),
+            Reply::Counted(_, answer) => answer.write(replies),
+            Reply::Simple(text) => replies.simple(text),
+            Reply::Status(text) => replies.simple(text),
+            Reply::Value(value) => replies.value(value),
+            Reply::Text(text) => replies.bulk(text.as_bytes()),
+            Reply::Verbatim(text) => replies.verbatim(text),
+            Reply::Array(items) => {
+                replies.array(items.len());
+                items.iter().for_each(|item| item.write(replies));
+            }
+            Reply::Set(items) => {
+                replies.set(items.len());
+                items.iter().for_each(|item| item.write(replies));
+            }
+            Reply::Map(pairs) => {
+                replies.map(pairs.len());
+                write_pairs(pairs, false, replies);
+            }
+            Reply::Pairs(pairs) => {
+                let are_apart = replies.version() == Version::Resp3;
+                replies.array(if are_apart { pairs.len() } else { 2 * pairs.len() });
+                write_pairs(pairs, are_apart, replies);
+            }
+            Reply::ByKey(pairs) => {
+                let are_apart = replies.version() == Version::Resp2;
+                if are_apart {
+                    replies.array(pairs.len())
+                } else {
+                    replies.map(pairs.len())
+                }
+                write_pairs(pairs, are_apart, replies);
+            }
+            Reply::Push(items) => {
+                replies.push(items.len());
+                items.iter().for_each(|item| item.write(replies));
+            }
+            Reply::Several(answers) => answers.iter().for_each(|answer| answer.write(replies)),
+            Reply::Error(text) => replies.error(text),
+            Reply::Unsupported(why) => replies.error(&format!("ERR {why}")),
+            Reply::Failed(failure) => replies.error(&failed_text(failure)),
+        }
+    }
+
+    pub fn label(&self) -> RequestResult {
+        match self {
+            Reply::Counted(label, _) => *label,
+            Reply::Null | Reply::NoArray => RequestResult::NotFound,
+            Reply::Error(_) | Reply::Unsupported(_) => RequestResult::Refused,
+            Reply::Failed(failure) => match failure.outcome {
+                Outcome::NotApplied if !failure.reason.retryable() => RequestResult::Refused,
+                Outcome::NotApplied => RequestResult::NotApplied,
+                Outcome::MaybeApplied | Outcome::Applied => RequestResult::MaybeApplied,
+            },
+            _ => RequestResult::Ok,
+        }
+    }
+}
+
+fn write_pairs(pairs: &[(Reply, Reply)], are_apart: bool, replies: &mut Replies<'_>) {
+    for (name, value) in pairs {
+        if are_apart {
+            replies.array(2);
+        }
+        name.write(replies);
+        value.write(replies);
+    }
+}
+
+/// Returns the text of an error. Clients repeat a command by themselves when they read `TRYAGAIN`. So the text begins
+/// with this code only if nothing was changed and a later attempt may succeed.
+fn failed_text(failure: &Failure) -> String {
+    let again = failure.outcome == Outcome::NotApplied && failure.reason.retryable();
+    let code = match failure.reason {
+        Reason::OutOfMemory(_) => "OOM",
+        _ if again => "TRYAGAIN",
+        _ => "ERR",
+    };
+    format!("{code} {failure} (outcome={})", failure.outcome)
+}
