@@ -31,6 +31,7 @@ mod paths;
 mod progress;
 mod put;
 mod repair;
+mod resp_client;
 mod ring;
 mod rows;
 mod server;

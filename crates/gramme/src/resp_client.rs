@@ -1,0 +1,196 @@
+//! The client side of RESP 2, for the commands that talk to Redis or to a node's Redis port.
+
+use bytes::Bytes;
+use gramme_core::limits::COLLECTION_BYTES_MAX;
+use std::io;
+use std::pin::Pin;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+
+pub(crate) type Command<'a> = Vec<&'a [u8]>;
+
+/// A reply of the server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Answer {
+    Text(Bytes),
+    Number(i64),
+    List(Vec<Answer>),
+    Nothing,
+    Refused(String),
+    /// More than any key of Gramme can hold. It was read and dropped, so the connection is still usable.
+    TooLarge,
+}
+
+impl Answer {
+    pub(crate) fn text(self) -> Option<Bytes> {
+        if let Answer::Text(text) = self { Some(text) } else { None }
+    }
+
+    pub(crate) fn list(self) -> Option<Vec<Answer>> {
+        if let Answer::List(list) = self { Some(list) } else { None }
+    }
+
+    pub(crate) fn number(&self) -> Option<i64> {
+        if let Answer::Number(number) = self { Some(*number) } else { None }
+    }
+
+    /// Returns the texts of a list; `None` if it has anything else.
+    pub(crate) fn texts(self) -> Option<Vec<Bytes>> {
+        self.list()?.into_iter().map(Answer::text).collect()
+    }
+
+    /// Returns a value of a list in which names and values alternate.
+    pub(crate) fn field(&self, name: &str) -> Option<&Answer> {
+        let Answer::List(list) = self else { return None };
+        let is_named = |pair: &&[Answer]| matches!(&pair[0], Answer::Text(text) if text == name);
+        list.chunks_exact(2).find(is_named).map(|pair| &pair[1])
+    }
+
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        if let Answer::Refused(why) = self { Some(why) } else { None }
+    }
+
+    /// Describes a reply that is not what `command` should return.
+    pub(crate) fn complaint(&self, command: &str) -> String {
+        match self.refusal() {
+            Some(why) => format!("the server refuses {command} ({})", why.trim_end()),
+            None => format!("the server does not answer {command} as Redis does"),
+        }
+    }
+}
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+pub(crate) struct Connection {
+    stream: BufReader<Box<dyn Stream>>,
+    /// How many more bytes the current reply may have. `None` once it is too large.
+    budget: Option<usize>,
+}
+
+impl Connection {
+    pub(crate) fn over(stream: Box<dyn Stream>) -> Connection {
+        Connection { stream: BufReader::with_capacity(BUFFER_BYTES, stream), budget: None }
+    }
+
+    /// Sends a pipeline. Returns one reply for each command.
+    pub(crate) async fn exchange(&mut self, commands: &[Command<'_>]) -> io::Result<Vec<Answer>> {
+        let mut request = Vec::new();
+        for command in commands {
+            request.extend(format!("*{}\r\n", command.len()).into_bytes());
+            for part in command {
+                request.extend(format!("${}\r\n", part.len()).into_bytes());
+                request.extend_from_slice(part);
+                request.extend(b"\r\n");
+            }
+        }
+        timeout(REPLY_TIMEOUT, self.stream.write_all(&request)).await??;
+        timeout(REPLY_TIMEOUT, self.stream.flush()).await??;
+        let mut replies = Vec::with_capacity(commands.len());
+        for _ in commands {
+            replies.push(timeout(REPLY_TIMEOUT, self.read_reply()).await??);
+        }
+        Ok(replies)
+    }
+
+    pub(crate) async fn read_reply(&mut self) -> io::Result<Answer> {
+        self.budget = Some(REPLY_BYTES_MAX);
+        let reply = self.element(0).await?;
+        Ok(if self.budget.is_some() { reply } else { Answer::TooLarge })
+    }
+
+    fn element(&mut self, depth: usize) -> Pin<Box<dyn Future<Output = io::Result<Answer>> + Send + '_>> {
+        Box::pin(async move {
+            let (kind, rest) = self.line().await?;
+            let number = || rest.parse::<i64>().map_err(|_| not_resp());
+            match kind {
+                b'+' => Ok(Answer::Text(rest.into())),
+                b'-' => Ok(Answer::Refused(rest)),
+                b':' => Ok(Answer::Number(number()?)),
+                b'$' => self.bulk(number()?).await,
+                b'*' if depth < DEPTH_MAX => {
+                    let count = number()?;
+                    let mut list = Vec::new();
+                    for _ in 0..count {
+                        // Most elements are texts. They need no future of their own.
+                        let next = self.stream.fill_buf().await?.first().copied();
+                        let element = match next {
+                            Some(b'$') => {
+                                let (_, bytes) = self.line().await?;
+                                self.bulk(bytes.parse().map_err(|_| not_resp())?).await?
+                            }
+                            _ => self.element(depth + 1).await?,
+                        };
+                        if self.budget.is_some() {
+                            list.push(element);
+                        }
+                    }
+                    Ok(if count < 0 { Answer::Nothing } else { Answer::List(list) })
+                }
+                _ => Err(not_resp()),
+            }
+        })
+    }
+
+    async fn line(&mut self) -> io::Result<(u8, String)> {
+        let mut line = Vec::new();
+        (&mut self.stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await?;
+        self.budget = self.budget.and_then(|budget| budget.checked_sub(line.len()));
+        match &line[..] {
+            [kind, rest @ .., b'\r', b'\n'] => Ok((*kind, String::from_utf8_lossy(rest).into_owned())),
+            [] => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Err(not_resp()),
+        }
+    }
+
+    async fn bulk(&mut self, bytes: i64) -> io::Result<Answer> {
+        let Ok(bytes) = usize::try_from(bytes) else { return Ok(Answer::Nothing) };
+        self.budget =
+            self.budget.and_then(|budget| budget.checked_sub(bytes)).filter(|_| bytes <= BULK_BYTES_MAX);
+        if self.budget.is_none() {
+            let length = bytes as u64 + 2;
+            let skipped =
+                tokio::io::copy_buf(&mut (&mut self.stream).take(length), &mut tokio::io::sink()).await?;
+            return if skipped == length {
+                Ok(Answer::TooLarge)
+            } else {
+                Err(io::ErrorKind::UnexpectedEof.into())
+            };
+        }
+        let mut text = vec![0; bytes + 2];
+        self.stream.read_exact(&mut text).await?;
+        text.truncate(bytes);
+        Ok(Answer::Text(text.into()))
+    }
+}
+
+fn not_resp() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "it does not speak as Redis does")
+}
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+const BUFFER_BYTES: usize = 256 << 10;
+const LINE_BYTES_MAX: u64 = 64 << 10;
+const BULK_BYTES_MAX: usize = COLLECTION_BYTES_MAX as usize;
+/// The largest collection fits, with what RESP adds to each of its elements.
+const REPLY_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX as usize;
+/// How deep lists may nest. The entries of a stream inside EXEC need four levels.
+const DEPTH_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reply_that_is_too_large_is_skipped_and_the_next_one_is_read() {
+        let large = format!("*2\r\n:-1\r\n${}\r\n", BULK_BYTES_MAX + 1).into_bytes();
+        let replies =
+            [&large[..], &vec![0; BULK_BYTES_MAX + 1], b"\r\n$4\r\nnext\r\n", &b"*1\r\n".repeat(100)]
+                .concat();
+        let mut connection = Connection::over(Box::new(io::Cursor::new(replies)));
+        assert_eq!(connection.read_reply().await.unwrap(), Answer::TooLarge);
+        assert_eq!(connection.read_reply().await.unwrap(), Answer::Text("next".into()));
+        assert_eq!(connection.read_reply().await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
+}
