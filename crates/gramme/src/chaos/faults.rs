@@ -104,6 +104,14 @@ pub(super) fn draw(fault: Fault, nodes: usize, rng: &mut Rng) -> Plan {
 }
 
 impl Plan {
+    /// Returns the nodes that the fault hits: one node, or both ends of the only link that is cut.
+    pub(super) fn nodes(&self) -> Vec<usize> {
+        match self.cut[..] {
+            [((from, to), _), (back, _)] if back == (to, from) => vec![from, to],
+            _ => vec![self.node],
+        }
+    }
+
     /// Makes the copy that the fault needs, before the clients begin.
     pub(super) async fn prepare(&mut self, cluster: &mut TestCluster) -> Result<(), Failure> {
         if self.fault == Fault::OldCopy {

@@ -16,6 +16,7 @@ mod faults;
 mod foreground;
 mod load;
 mod proxy;
+mod redis;
 mod report;
 mod ring;
 mod run;
@@ -38,7 +39,7 @@ use verdict::Grade;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme chaos                                    five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --keep-tombstones --stop-secs 15\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n\nExits with 1 if a promise was broken or something took too long; the directory with all logs is then\nkept."
+    after_help = "Examples:\n  gramme chaos                                    five nodes, ten rounds of every fault\n  gramme chaos --faults stop --stop-secs 15 --rounds 5\n  gramme chaos --faults wipe,old-copy --copy-age-secs 600 --json\n  gramme chaos --keep-tombstones --stop-secs 15\n  gramme chaos --scenario catch-up --writes 100000\n  gramme chaos --scenario deletes\n  gramme chaos --scenario ring\n  gramme chaos --scenario direct\n  gramme chaos --workload redis                   transfers, locks and queues of Redis clients\n  gramme chaos --workload redis --scenario ring\n  gramme chaos --redis 127.0.0.1:7401,127.0.0.1:7411\n\nExits with 1 if a promise was broken or something took too long; the directory with all logs is then\nkept."
 )]
 pub(crate) struct Chaos {
     /// How many nodes there are at first [default: 5, 3 for ring, 9 for direct]
@@ -50,6 +51,12 @@ pub(crate) struct Chaos {
     /// Instead of rounds, one story with figures
     #[arg(long, ignore_case = true)]
     scenario: Option<Scenario>,
+    /// What the clients do
+    #[arg(long, default_value = "http", ignore_case = true)]
+    workload: Workload,
+    /// Start no cluster and cause no fault: run the workload redis at these servers for --round-secs. Its keys stay there
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with_all = ["workload", "nodes", "rounds", "scenario", "faults", "port", "dir"])]
+    redis: Vec<String>,
     /// How many writes or deletes the scenario has [default: 100000, 10000 for deletes]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     writes: Option<u32>,
@@ -91,6 +98,14 @@ pub(crate) struct Chaos {
     json: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Workload {
+    /// Puts, gets and deletes over HTTP, in buckets of both modes
+    Http,
+    /// Transfers, locks, queues and counters with Redis commands, transactions and scripts
+    Redis,
+}
+
 /// A scenario that runs instead of rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Scenario {
@@ -111,6 +126,18 @@ impl Chaos {
                 "gramme: --keep-tombstones has no effect: nodes always remove tombstones that all homes have seen"
             );
         }
+        if !self.redis.is_empty() {
+            let grade =
+                runtime()?.block_on(LocalSet::new().run_until(redis::at_servers(&self.redis, &self)))?;
+            return grade.failure().map_or(Ok(()), |what| Err(Failure::failed(what)));
+        }
+        if self.workload == Workload::Redis
+            && self.scenario.is_some_and(|scenario| scenario != Scenario::Ring)
+        {
+            return Err(Failure::usage(
+                "the workload redis has only the scenario ring: leave out --workload",
+            ));
+        }
         let dir = match &self.dir {
             Some(dir) => dir.clone(),
             None => std::env::temp_dir().join(format!("gramme-chaos-{}", std::process::id())),
@@ -128,6 +155,8 @@ impl Chaos {
         let mut cluster = TestCluster::start(dir, self.port, self.members().into(), later).await?;
         let within = Duration::from_secs(self.settle_secs);
         let grade = match self.scenario {
+            None if self.workload == Workload::Redis => redis::with_faults(&mut cluster, self).await,
+            Some(_) if self.workload == Workload::Redis => redis::with_ring_changes(&mut cluster, self).await,
             Some(Scenario::CatchUp) => {
                 let writes = self.writes.unwrap_or(CATCH_UP_WRITES);
                 catch_up::catch_up(&mut cluster, writes, within, self.json).await

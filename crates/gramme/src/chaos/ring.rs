@@ -27,17 +27,37 @@ pub(super) const MEMBERS: u16 = 3;
 /// Runs the scenario.
 pub(super) async fn ring(cluster: &mut TestCluster, options: &Chaos) -> Result<Grade, Failure> {
     let mut run = Run::new(options);
-    let first = cluster.there().len();
-    let (come, go) = ((first..first + COME).collect(), (0..COME).collect());
-    round(cluster, options, &mut run, Turn::Grow(come)).await?;
-    round(cluster, options, &mut run, Turn::Shrink(go)).await?;
+    for turn in Turn::grow_then_shrink(cluster.there().len()) {
+        round(cluster, options, &mut run, turn).await?;
+    }
     run.end(cluster).await
 }
 
 /// The nodes that join or leave in a round.
-enum Turn {
+pub(super) enum Turn {
     Grow(Vec<usize>),
     Shrink(Vec<usize>),
+}
+
+impl Turn {
+    /// Returns the two turns of the scenario, for a cluster of so many nodes.
+    pub(super) fn grow_then_shrink(nodes: usize) -> [Turn; 2] {
+        [Turn::Grow((nodes..nodes + COME).collect()), Turn::Shrink((0..COME).collect())]
+    }
+
+    pub(super) fn as_str(&self) -> &'static str {
+        match self {
+            Turn::Grow(_) => "grow",
+            Turn::Shrink(_) => "shrink",
+        }
+    }
+}
+
+/// Whether nodes are killed during a change of the ring.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kills {
+    None,
+    OneInEachTransfer,
 }
 
 async fn round(
@@ -48,18 +68,23 @@ async fn round(
 ) -> Result<(), Failure> {
     let load = run.begin(&cluster.urls())?;
     sleep(options.quarter()).await;
-    let changed = change(cluster, options, &turn).await?;
+    let changed = change(cluster, options, &turn, Kills::OneInEachTransfer).await?;
     sleep(options.quarter()).await;
-    let fault = if matches!(turn, Turn::Grow(_)) { "grow" } else { "shrink" };
+    let fault = turn.as_str();
     let what = format!("{fault} to {}: {}", cluster.there().len(), changed.words());
     let mut round = Round { what, fault, changed: Some(changed), ..Round::default() };
     let of_round = load.end(&mut round).await?;
     run.settle(cluster, round, of_round).await
 }
 
-/// Stages and commits a change of the ring, kills nodes on the way, and waits for the end of the change. Then it stops
+/// Stages and commits a change of the ring, kills nodes on the way if asked to, and waits for the end of the change. Then it stops
 /// the nodes that have left.
-async fn change(cluster: &mut TestCluster, options: &Chaos, turn: &Turn) -> Result<Changed, Failure> {
+pub(super) async fn change(
+    cluster: &mut TestCluster,
+    options: &Chaos,
+    turn: &Turn,
+    kills: Kills,
+) -> Result<Changed, Failure> {
     let until = Instant::now() + Duration::from_secs(options.settle_secs);
     let client = Client::without_asking(&cluster.urls(), Options::default())?;
     match turn {
@@ -80,7 +105,7 @@ async fn change(cluster: &mut TestCluster, options: &Chaos, turn: &Turn) -> Resu
     let committed = client.commit(plan["hash"].as_str().unwrap_or_default(), false).await?;
     let layouts: Vec<Number> = committed["layouts"].as_array().into_iter().flatten().map(number).collect();
     let mut killed = Vec::new();
-    for &layout in &layouts {
+    for &layout in layouts.iter().filter(|_| kills == Kills::OneInEachTransfer) {
         let fills = killed.len() % 2 == 0;
         if let Some(node) = in_the_middle(cluster, layout, fills, until).await? {
             cluster.kill(node).await;

@@ -93,6 +93,11 @@ impl TestCluster {
         format!("http://{}", address(self.port, node, HTTP))
     }
 
+    /// Returns the addresses at which the nodes of the cluster speak the Redis protocol.
+    pub(super) fn redis_addresses(&self) -> Vec<String> {
+        self.there.iter().map(|node| address(self.port, *node, RESP)).collect()
+    }
+
     /// Returns the process ids of the nodes that run.
     pub(super) fn processes(&self) -> BTreeSet<u32> {
         self.nodes.iter().flatten().map(|(process, _)| process.pid() as u32).collect()

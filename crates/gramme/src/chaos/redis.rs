@@ -1,0 +1,149 @@
+//! The workload `redis`: concurrent Redis clients transfer money, take locks and work on queues, at all nodes at once.
+//!
+//! A run is a series of phases, each on keys of its own. While all nodes can reach each other, also during a ring change,
+//! one Redis must have been able to give the same replies. A phase with a fault is checked by the weaker rules that hold
+//! then, and is followed by a healthy phase.
+
+mod clients;
+mod report;
+
+use super::load::Rng;
+use super::ring::{self, Kills, Turn};
+use super::test_cluster::TestCluster;
+use super::verdict::Grade;
+use super::{Chaos, faults, settle};
+use crate::clock::now_ms;
+use crate::failure::Failure;
+use clients::{Clients, History};
+use gramme_check::redis::{Operation, Verdict, check_strict, check_with_faults, final_reads};
+use gramme_client::{Client, Options};
+use report::{Phase, Report, Rules};
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// How far the clocks of two nodes may differ, in microseconds.
+const CLOCK_ERROR_US: u64 = 50_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs a healthy phase, and then for each round a phase with a fault and another healthy one.
+pub(super) async fn with_faults(cluster: &mut TestCluster, options: &Chaos) -> Result<Grade, Failure> {
+    let mut run = Run::new(options);
+    let mut rng = Rng::new(options.seed);
+    let (nodes, times) = (cluster.redis_addresses(), options.times());
+    run.recover(cluster).await?;
+    run.healthy_phase(&nodes, options.quarter() * 2).await?;
+    for fault in options.faults.iter().cycle().take(options.rounds.into()) {
+        let mut plan = faults::draw(*fault, nodes.len(), &mut rng);
+        plan.prepare(cluster).await?;
+        let clients = run.start_clients(&nodes);
+        sleep(plan.lead(options.quarter(), &times)).await;
+        let inflicted = plan.inflict(cluster, &times).await;
+        sleep(options.quarter()).await;
+        let history = clients.stop().await?;
+        inflicted?;
+        run.recover(cluster).await?;
+        let finals = clients::read(&nodes, final_reads(&history.operations), run.deadline()).await?;
+        let phase = Phase::new(plan.what.clone(), Rules::WithFaults, &history, &plan.nodes());
+        run.check(phase, history, move |history| check_with_faults(history, &finals, CLOCK_ERROR_US)).await?;
+        run.healthy_phase(&nodes, options.quarter()).await?;
+    }
+    run.report.print(cluster.dead(), options.json)
+}
+
+/// Runs one phase in which nodes join, and one in which the first nodes leave. No node is killed.
+pub(super) async fn with_ring_changes(cluster: &mut TestCluster, options: &Chaos) -> Result<Grade, Failure> {
+    let mut run = Run::new(options);
+    for turn in Turn::grow_then_shrink(cluster.there().len()) {
+        run.recover(cluster).await?;
+        let mut nodes = cluster.redis_addresses();
+        if let Turn::Shrink(leaving) = &turn {
+            // A node that has left refuses commands, so the clients use those that stay.
+            nodes.drain(..leaving.len());
+        }
+        let clients = run.start_clients(&nodes);
+        sleep(options.quarter()).await;
+        let changed = ring::change(cluster, options, &turn, Kills::None).await;
+        sleep(options.quarter()).await;
+        let history = clients.stop().await?;
+        changed?;
+        run.check_strictly(format!("{} to {} nodes", turn.as_str(), cluster.there().len()), history).await?;
+    }
+    run.report.print(cluster.dead(), options.json)
+}
+
+/// Runs one healthy phase at servers that somebody else has started.
+pub(super) async fn at_servers(addresses: &[String], options: &Chaos) -> Result<Grade, Failure> {
+    for address in addresses {
+        clients::ping(address).await?;
+    }
+    let mut run = Run::new(options);
+    run.healthy_phase(addresses, Duration::from_secs(options.round_secs)).await?;
+    run.report.print(Vec::new(), options.json)
+}
+
+struct Run<'a> {
+    options: &'a Chaos,
+    /// Keeps the keys of this run apart from those of earlier runs at the same servers.
+    started_ms: u64,
+    report: Report,
+}
+
+impl Run<'_> {
+    fn new(options: &Chaos) -> Run<'_> {
+        Run { options, started_ms: now_ms(), report: Report::default() }
+    }
+
+    fn start_clients(&self, nodes: &[String]) -> Clients {
+        let phase = self.report.phases.len() as u64;
+        let prefix = format!("chaos-{}-{phase}", self.started_ms);
+        let earlier_requests = self.report.phases.iter().map(|phase| phase.requests).sum();
+        let seed = self.options.seed.wrapping_add(phase);
+        Clients::start(nodes, self.options.clients as usize, seed, &prefix, earlier_requests)
+    }
+
+    async fn healthy_phase(&mut self, nodes: &[String], duration: Duration) -> Result<(), Failure> {
+        let clients = self.start_clients(nodes);
+        sleep(duration).await;
+        self.check_strictly("healthy".into(), clients.stop().await?).await
+    }
+
+    async fn check_strictly(&mut self, name: String, history: History) -> Result<(), Failure> {
+        let phase = Phase::new(name, Rules::Strict, &history, &[]);
+        self.check(phase, history, |history| check_strict(history, CLOCK_ERROR_US)).await
+    }
+
+    /// Runs a checker on another thread, because this one carries the messages between the nodes.
+    async fn check(
+        &mut self,
+        mut phase: Phase,
+        history: History,
+        checker: impl FnOnce(&[Operation]) -> Verdict + Send + 'static,
+    ) -> Result<(), Failure> {
+        let checked = tokio::task::spawn_blocking(move || checker(&history.operations)).await;
+        phase.checked = checked.map_err(|e| Failure::failed(format!("the checker crashed: {e}")))?;
+        if !self.options.json {
+            eprintln!("phase {}: {}: {}", self.report.phases.len() + 1, phase.name, phase.verdict());
+        }
+        self.report.phases.push(phase);
+        Ok(())
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + Duration::from_secs(self.options.settle_secs)
+    }
+
+    /// Waits until all nodes are up, have their data, and have handed off their hints.
+    async fn recover(&self, cluster: &TestCluster) -> Result<(), Failure> {
+        let client = Client::without_asking(&cluster.urls(), Options::default())?;
+        let deadline = self.deadline();
+        while let Some(problem) = settle::amiss(cluster, &client).await.first() {
+            if Instant::now() >= deadline {
+                return Err(Failure::failed(format!(
+                    "the cluster did not recover within --settle-secs: {problem}"
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,273 @@
+//! The Redis clients of a phase. Each has a node of its own, moves to the next one if its connection breaks, and returns
+//! soon afterwards. No request is sent twice.
+
+use crate::failure::Failure;
+use crate::resp_client::{Answer, Command, Connection};
+use gramme_check::redis::{Mix, Operation, Reply, Request, Words, Workload};
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::net::TcpStream;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{sleep, timeout};
+
+/// All clients use the same mix for so many requests, so that they compete for its keys.
+const REQUESTS_PER_MIX: usize = 50;
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client stays away from its own node.
+const FAILOVER_TIME: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(10);
+
+/// What the clients of a phase sent and received.
+#[derive(Default)]
+pub(super) struct History {
+    pub(super) operations: Vec<Operation>,
+    /// For each node, the longest time that a request to it took.
+    pub(super) longest_waits: Vec<Duration>,
+    /// How many requests got no reply, because the connection broke or timed out.
+    pub(super) unanswered: usize,
+    /// How many requests a node answered with `not_applied` or `maybe_applied`.
+    pub(super) failed: usize,
+    pub(super) first_failure: Option<String>,
+}
+
+pub(super) struct Clients {
+    shared: Rc<Shared>,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+struct Shared {
+    /// One for each mix.
+    workloads: RefCell<Vec<Workload>>,
+    history: RefCell<History>,
+    first_mix: usize,
+    started: Instant,
+    is_stopped: Cell<bool>,
+}
+
+impl Clients {
+    /// Starts the clients. They begin with the mix after the one at which `earlier_requests` have ended.
+    pub(super) fn start(
+        nodes: &[String],
+        count: usize,
+        seed: u64,
+        prefix: &str,
+        earlier_requests: usize,
+    ) -> Clients {
+        let shared = Rc::new(Shared {
+            workloads: RefCell::new(
+                Mix::ALL.iter().map(|mix| Workload::new(seed, prefix, &[*mix])).collect(),
+            ),
+            history: RefCell::new(History {
+                longest_waits: vec![Duration::ZERO; nodes.len()],
+                ..History::default()
+            }),
+            first_mix: earlier_requests.div_ceil(REQUESTS_PER_MIX),
+            started: Instant::now(),
+            is_stopped: Cell::new(false),
+        });
+        let tasks = (0..count).map(|index| spawn_local(Client::new(nodes, index).work(shared.clone())));
+        Clients { tasks: tasks.collect(), shared }
+    }
+
+    /// Stops the clients after their current requests.
+    pub(super) async fn stop(self) -> Result<History, Failure> {
+        self.shared.is_stopped.set(true);
+        for task in self.tasks {
+            task.await.map_err(|e| Failure::failed(format!("a client of the run crashed: {e}")))?;
+        }
+        Ok(self.shared.history.take())
+    }
+}
+
+/// Sends each read until it succeeds.
+pub(super) async fn read(
+    nodes: &[String],
+    reads: Vec<Request>,
+    deadline: Instant,
+) -> Result<Vec<Operation>, Failure> {
+    let mut client = Client::new(nodes, 0);
+    let mut operations = Vec::new();
+    for request in reads {
+        let replies = loop {
+            match client.send(&request).await {
+                Ok(answers) if failure_in(&answers).is_none() => break answers.iter().map(reply).collect(),
+                _ if Instant::now() < deadline => sleep(PAUSE_AFTER_FAILURE).await,
+                _ => return Err(Failure::failed(format!("{request} still fails after the fault has ended"))),
+            }
+        };
+        // These reads come after everything else.
+        operations.push(Operation { client: 0, invoked: u64::MAX, returned: u64::MAX, request, replies });
+    }
+    Ok(operations)
+}
+
+/// Fails unless the server at this address takes commands.
+pub(super) async fn ping(address: &str) -> Result<(), Failure> {
+    let ping = Request::Command(vec!["PING".into()]);
+    let problem = match Client::new(&[address.to_owned()], 0).send(&ping).await {
+        Ok(answers) => answers.iter().find_map(Answer::refusal).map(str::to_owned),
+        Err(Unanswered::NotSent(e) | Unanswered::Sent(e)) => Some(e.to_string()),
+    };
+    problem
+        .map_or(Ok(()), |problem| Err(Failure::failed(format!("{address} does not answer PING: {problem}"))))
+}
+
+struct Client {
+    index: usize,
+    nodes: Vec<String>,
+    node: usize,
+    connection: Option<Connection>,
+    /// When the client left its own node.
+    left_at: Option<Instant>,
+    /// Whether the current connection watches keys.
+    is_watching: bool,
+}
+
+enum Unanswered {
+    NotSent(io::Error),
+    Sent(io::Error),
+}
+
+impl Client {
+    fn new(nodes: &[String], index: usize) -> Client {
+        let node = index % nodes.len();
+        Client { index, nodes: nodes.to_vec(), node, connection: None, left_at: None, is_watching: false }
+    }
+
+    async fn work(mut self, shared: Rc<Shared>) {
+        let mut mix = 0;
+        while !shared.is_stopped.get() {
+            if !self.is_watching {
+                let turn = shared.history.borrow().operations.len() / REQUESTS_PER_MIX;
+                mix = (shared.first_mix + turn) % Mix::ALL.len();
+                if self.left_at.take_if(|left_at| left_at.elapsed() > FAILOVER_TIME).is_some() {
+                    (self.node, self.connection) = (self.index % self.nodes.len(), None);
+                }
+            }
+            let request = shared.workloads.borrow_mut()[mix].next(self.index);
+            let (node, invoked) = (self.node, shared.started.elapsed());
+            let result = self.send(&request).await;
+            let operation = shared.record(self.index, node, request, invoked, &result);
+            shared.workloads.borrow_mut()[mix].observe(self.index, &operation.replies);
+            let has_failed = operation.has_failed();
+            shared.history.borrow_mut().operations.push(operation);
+            if has_failed {
+                // The workload abandons its WATCH after a failure.
+                if std::mem::take(&mut self.is_watching) {
+                    self.connection = None;
+                }
+                sleep(PAUSE_AFTER_FAILURE).await;
+            }
+        }
+    }
+
+    /// Returns the replies that belong into the history: of a transaction only that to EXEC.
+    async fn send(&mut self, request: &Request) -> Result<Vec<Answer>, Unanswered> {
+        let result = self.exchange(&commands(request)).await;
+        if result.is_err() {
+            self.node = (self.node + 1) % self.nodes.len();
+            (self.connection, self.left_at, self.is_watching) = (None, Some(Instant::now()), false);
+        }
+        let mut answers = result?;
+        match request {
+            Request::Watch(_) => self.is_watching = true,
+            Request::Multi { .. } => {
+                self.is_watching = false;
+                // If a command was refused while it was queued, that error says more than EXECABORT.
+                let first_error = answers.iter().position(|answer| answer.refusal().is_some());
+                answers = vec![answers.swap_remove(first_error.unwrap_or(answers.len() - 1))];
+            }
+            Request::Command(_) | Request::Pipeline(_) => {}
+        }
+        Ok(answers)
+    }
+
+    async fn exchange(&mut self, commands: &[Command<'_>]) -> Result<Vec<Answer>, Unanswered> {
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            None => {
+                let connection = connect(&self.nodes[self.node]).await.map_err(Unanswered::NotSent)?;
+                self.connection.insert(connection)
+            }
+        };
+        let answers = timeout(REPLY_TIMEOUT, connection.exchange(commands)).await;
+        answers.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(Unanswered::Sent)
+    }
+}
+
+impl Shared {
+    /// Counts the result of a request that has just ended, and returns it as an operation.
+    fn record(
+        &self,
+        client: usize,
+        node: usize,
+        request: Request,
+        invoked: Duration,
+        result: &Result<Vec<Answer>, Unanswered>,
+    ) -> Operation {
+        let returned = self.started.elapsed();
+        let mut history = self.history.borrow_mut();
+        history.longest_waits[node] = history.longest_waits[node].max(returned - invoked);
+        let replies = match result {
+            Ok(answers) => {
+                if let Some(error) = failure_in(answers) {
+                    history.failed += 1;
+                    history.first_failure.get_or_insert_with(|| format!("{request}: {error}"));
+                }
+                answers.iter().map(reply).collect()
+            }
+            Err(Unanswered::NotSent(_)) => request.failed(Reply::NotApplied),
+            Err(Unanswered::Sent(_)) => {
+                history.unanswered += 1;
+                request.failed(Reply::MaybeApplied)
+            }
+        };
+        let [invoked, returned] = [invoked, returned].map(|time| time.as_micros() as u64);
+        Operation { client, invoked, returned, request, replies }
+    }
+}
+
+async fn connect(address: &str) -> io::Result<Connection> {
+    let socket = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
+    socket.set_nodelay(true)?;
+    Ok(Connection::over(Box::new(socket)))
+}
+
+fn commands(request: &Request) -> Vec<Command<'_>> {
+    fn bytes(words: &Words) -> Command<'_> {
+        words.iter().map(String::as_bytes).collect()
+    }
+    let commands = request.commands().iter().map(bytes);
+    match request {
+        Request::Watch(keys) => vec![[vec![&b"WATCH"[..]], bytes(keys)].concat()],
+        Request::Multi { .. } => {
+            [vec![&b"MULTI"[..]]].into_iter().chain(commands).chain([vec![&b"EXEC"[..]]]).collect()
+        }
+        Request::Command(_) | Request::Pipeline(_) => commands.collect(),
+    }
+}
+
+fn reply(answer: &Answer) -> Reply {
+    match answer {
+        Answer::Text(text) => Reply::Text(String::from_utf8_lossy(text).into_owned()),
+        Answer::Number(number) => Reply::Integer(*number),
+        Answer::List(items) => Reply::Array(items.iter().map(reply).collect()),
+        Answer::Nothing => Reply::Nil,
+        Answer::Refused(error) if error.contains("outcome=maybe_applied") => Reply::MaybeApplied,
+        Answer::Refused(error) if error.contains("outcome=not_applied") || error.starts_with("TRYAGAIN") => {
+            Reply::NotApplied
+        }
+        Answer::Refused(error) => Reply::Error(error.clone()),
+        Answer::TooLarge => Reply::Error("the reply is too large".into()),
+    }
+}
+
+/// Returns the first error that says that the cluster could not serve a command.
+fn failure_in(answers: &[Answer]) -> Option<&str> {
+    answers.iter().find_map(|answer| match answer {
+        Answer::List(items) => failure_in(items),
+        _ => answer.refusal().filter(|_| reply(answer).is_failure()),
+    })
+}
