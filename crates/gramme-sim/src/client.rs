@@ -211,12 +211,12 @@ impl Client {
             client: self.number,
             request: put.request,
             key: put.key.clone(),
-            content: put.content.clone(),
+            content: put.op.content(),
             sent: put.context.as_ref().map(|context| context.clock.clone()),
             shown: held.map(|held| held.shown.clone()).unwrap_or_default(),
             // Without a context, a write to an `lww` bucket, a delete or a conditional write replaces what its
             // coordinator finds.
-            supersedes: held.is_none() && (lww || put.content == Content::Tombstone || put.expect.is_some()),
+            supersedes: held.is_none() && (lww || put.op.is_delete() || put.expect.is_some()),
             ttl_ms: put.ttl_ms.unwrap_or_default(),
             invoked: self.now(),
             returned: None,

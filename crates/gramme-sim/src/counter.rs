@@ -8,11 +8,10 @@ use crate::knobs::Knobs;
 use crate::rng::Rng;
 use crate::timer::Sleep;
 use crate::workload::LWW;
-use bytes::Bytes;
 use gramme_core::record::Content;
 use gramme_core::{Key, Outcome, RequestId};
 use gramme_node::request::{Get, Request, Response};
-use gramme_wire::Put;
+use gramme_wire::{Op, Put};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -62,7 +61,7 @@ impl CounterClient {
         }
         let (by, invoked) = (1 << (2 * at), self.cluster.world().now());
         self.history.borrow_mut().additions.push(Addition { by, outcome: Outcome::MaybeApplied, invoked });
-        let put = Put { adds: Some(by), ..self.put(Content::Value(Bytes::new())) };
+        let put = self.put(Op::add(by));
         let outcome = match self.send(Request::Put(Box::new(put))).await {
             Some(Response::Done(_)) => Outcome::Applied,
             Some(Response::Failed(failure)) => failure.outcome,
@@ -77,14 +76,17 @@ impl CounterClient {
         let Some(Response::Got(mut got)) = self.send(Request::Get(get)).await else { return };
         got.record.show(got.now_ms);
         let Some(last) = got.record.last_written() else { return };
-        let put = self.put(last.content.clone());
-        let put = Put { context: Some(got.context), extends: Some(last.stamp), ttl_ms: Some(0), ..put };
+        let op = match &last.content {
+            Content::Value(value) => Op::SetTtl { stamp: last.stamp, value: value.clone() },
+            Content::Tombstone | Content::Elements(_) => Op::Expire { stamp: last.stamp },
+        };
+        let put = Put { context: Some(got.context), ttl_ms: Some(0), ..self.put(op) };
         self.send(Request::Put(Box::new(put))).await;
     }
 
-    fn put(&mut self, content: Content) -> Put {
+    fn put(&mut self, op: Op) -> Put {
         self.last_request += 1;
-        Put { w: level(self.knobs.w), ..Put::new(counter_key(), content, RequestId(self.last_request)) }
+        Put { w: level(self.knobs.w), ..Put::with_op(counter_key(), op, RequestId(self.last_request)) }
     }
 
     async fn send(&mut self, request: Request) -> Option<Response> {

@@ -12,10 +12,9 @@ use crate::workload::LWW;
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Edits, Expected, Kind, To, shown};
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
-use gramme_core::record::Content;
 use gramme_core::{Context, Key, Outcome, RequestId};
 use gramme_node::request::{Get, Request, Response};
-use gramme_wire::{Expect, Put};
+use gramme_wire::{Expect, Op, Put};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -139,10 +138,11 @@ impl FieldsClient {
         let request = RequestId(((FIRST + self.number as u128) << 64) | u128::from(self.writes));
         let attempts = if list.iter().any(|edit| matches!(edit.to, To::Sum(_))) { 1 } else { 2 };
         let (clears, w) = (matches!(over, Over::All(_)), level(self.knobs.w));
-        let edits =
-            Some(Edits { kind: self.kind(), clears, list: if clears { Vec::new() } else { list.clone() } });
-        let content = if clears { Content::Tombstone } else { Content::Value(Bytes::new()) };
-        let mut put = Put { edits, w, ..Put::new(hash(), content, request) };
+        let op = match clears {
+            true => Op::Delete { collection: Some(self.kind()) },
+            false => Op::edit(Edits { kind: self.kind(), clears: false, list: list.clone() }),
+        };
+        let mut put = Put { w, ..Put::with_op(hash(), op, request) };
         match over {
             Over::Anything => {}
             Over::Seen(context) | Over::All(context) => put.context = Some(context),

@@ -16,7 +16,7 @@ pub mod refusal;
 pub mod resp;
 
 pub use frame::{Frame, FrameReader, Kind, WireError};
-pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Put, Reason, Told};
+pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, Told};
 pub use message::{
     Compared, Difference, Digest, Generation, PeerReply, PeerRequest, PullOf, PullPage, Pulled, Reconcile,
     Remembered, TreeRoot,

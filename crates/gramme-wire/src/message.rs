@@ -6,12 +6,14 @@
 //! queue, socket and batch gets those bytes.
 
 mod client;
+mod op;
 mod reconcile;
 mod replica;
 mod reply;
 mod request;
 
 pub use client::{Acks, Done, Expect, Failure, Put, Reason};
+pub use op::Op;
 pub use reconcile::Reconcile;
 pub use replica::{
     Compared, Difference, Digest, Entry, Generation, PullOf, PullPage, Pulled, Remembered, Told, TreeRoot,
@@ -83,7 +85,9 @@ impl Body {
                 difference.send.iter().fold(0, |wants, (name, _)| wants | name.wants())
             }
             Body::Request(PeerRequest::Forward { put })
-                if put.adds.is_some() || put.edits.is_some() || put.expires_ms.is_some() =>
+                if matches!(put.op, Op::Add { .. })
+                    || put.op.is_for_collection()
+                    || put.expires_ms.is_some() =>
             {
                 NUMBERS
             }

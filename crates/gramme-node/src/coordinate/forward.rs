@@ -76,7 +76,7 @@ pub(crate) async fn put_somewhere(
             node.0.env.probe(Probe::ForwardedAgain);
         }
         // The last candidate may take until the deadline.
-        let is_last = asked + 1 == ATTEMPTS_MAX || !put.is_repeatable();
+        let is_last = asked + 1 == ATTEMPTS_MAX || !put.op.is_repeatable();
         let now = node.0.env.now();
         let work = work_of(&put, deadline.since(now));
         let patience = if is_last { deadline } else { now + work.min(deadline.since(now) / 2).max(PATIENCE) };
@@ -110,7 +110,7 @@ pub(crate) async fn put_somewhere(
             }
         }
         put.retry |= outcome == Outcome::MaybeApplied;
-        if put.retry && !put.is_repeatable() {
+        if put.retry && !put.op.is_repeatable() {
             break;
         }
     }
@@ -122,7 +122,7 @@ pub(crate) async fn put_somewhere(
 /// collection would have each element twice. A put that clears a collection does not say how large that is, but its client has allowed
 /// more time than usual for it.
 fn work_of(put: &Put, left: Duration) -> Duration {
-    let clears = put.edits.as_ref().is_some_and(|edits| edits.clears);
+    let clears = put.op.clears_collection();
     let allowed =
         if clears { left.saturating_sub(Duration::from_millis(REQUEST_MS)) / 2 } else { Duration::ZERO };
     Duration::from_millis(put.work_ms()).max(allowed)
@@ -163,8 +163,8 @@ fn after(result: Result<Done, Failure>, before: Outcome, mut lines: Vec<String>)
 fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeId]) -> Option<NodeId> {
     let me = node.id();
     let able = node.0.store.check().is_ok();
-    let is_conditional = put.expect.is_some() || put.adds.is_some() || put.edits.is_some();
-    if !is_conditional && node.home(partition).is_some() && able && !tried.contains(&me) {
+    let needs_first_home = put.needs_first_home();
+    if !needs_first_home && node.home(partition).is_some() && able && !tried.contains(&me) {
         return Some(me);
     }
     let preferred = put.context.as_ref().and_then(|context| context.preferred);
@@ -183,7 +183,7 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
         false => 2,
     };
     let best = free.min_by_key(|&(rank, id)| {
-        let by_cost = rank < n && !is_conditional;
+        let by_cost = rank < n && !needs_first_home;
         let order = if by_cost { detector.cost(id, now) } else { rank as u64 };
         // Nodes should agree who decides a condition, and a short silence shows only to some.
         let health = match node.health(id) {
@@ -215,7 +215,7 @@ async fn attempt(
         node.live().homes(partition).iter().for_each(|&home| node.ping_if_quiet(home));
         node.ping_if_quiet(to);
         // Of two coordinators at the same time, both may find that a condition holds.
-        gather.heed_silence(put.is_repeatable() && put.expect.is_none() && work < PATIENCE);
+        gather.heed_silence(put.op.is_repeatable() && put.expect.is_none() && work < PATIENCE);
     }
     match gather.next(patience).await {
         Step::Answer(_, Answer::Said(PeerReply::Forward { result })) => {

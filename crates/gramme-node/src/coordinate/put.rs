@@ -23,11 +23,10 @@ use crate::shard::{Node, local};
 use crate::store::StoredRecord;
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, HINT_OVERHEAD_BYTES, META_BYTES_MAX, META_ENTRIES_MAX};
-use gramme_core::record::Content;
 use gramme_core::{
     Context, Frontier, Key, Layout, NodeId, Outcome, PartitionId, Record, RequestId, Verdict, collection,
 };
-use gramme_wire::{Done, Failure, PeerReply, Put, Reason};
+use gramme_wire::{Done, Failure, Op, PeerReply, Put, Reason};
 use std::rc::Rc;
 use tokio::sync::oneshot;
 
@@ -101,7 +100,7 @@ async fn begin(
     within_reach(node, partition, need, put.pw.into()).map_err(refuse)?;
     let own = OwnCopy::of(node, partition, put).await.map_err(refuse)?;
     let mut explain = Explain::new(node, put.explain);
-    let found = match put.expect.is_some() || put.adds.is_some() {
+    let found = match put.reads_first() {
         true => Some(as_expected(node, &own, put, deadline, &mut explain).await?),
         false => prepare(node, &own, put, settings.mode, deadline, &mut explain).await?,
     };
@@ -129,8 +128,7 @@ impl OwnCopy {
         if let Some(replica) = node.home(partition) {
             return Ok(OwnCopy { replica, hint_for: Vec::new(), _kept: None });
         }
-        let value_bytes = if let Content::Value(value) = &put.content { value.len() } else { 0 };
-        let bytes = put.key.as_bytes().len() + value_bytes + HINT_OVERHEAD_BYTES;
+        let bytes = put.key.as_bytes().len() + put.op.value_len() + HINT_OVERHEAD_BYTES;
         let keeping = node.0.hints.keep(partition, bytes).await?;
         let hint_for = node.live().homes(partition);
         keeping.wanted_by(hint_for.iter().copied());
@@ -205,10 +203,9 @@ pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result
     if settings.require_context && put.context.is_none() && put.expect.is_none() {
         return Err(Reason::ContextRequired);
     }
-    if let Content::Value(value) = &put.content
-        && value.len() as u64 > settings.value_bytes_max
-    {
-        return Err(Reason::ValueTooLarge { bytes: value.len() as u64, max: settings.value_bytes_max });
+    let value_bytes = put.op.value_len() as u64;
+    if value_bytes > settings.value_bytes_max {
+        return Err(Reason::ValueTooLarge { bytes: value_bytes, max: settings.value_bytes_max });
     }
     let meta_bytes: usize = put.meta.iter().map(|(name, value)| name.len() + value.len()).sum();
     if put.meta.len() > META_ENTRIES_MAX || meta_bytes > META_BYTES_MAX {
@@ -242,9 +239,12 @@ fn within_reach(node: &Node, partition: PartitionId, need: usize, homes: usize) 
 /// or of a time to live. In an `lww` bucket it is so for every put at a home: the key may be a counter or a collection, of which a
 /// write replaces only the additions and elements that its coordinator has.
 pub(super) fn builds_on(put: &Put, mode: Mode, is_home: bool) -> Option<&Context> {
-    put.context
-        .as_ref()
-        .filter(|_| put.edits.is_some() || put.extends.is_some() || is_home && mode == Mode::Lww)
+    let needs_all = match put.op {
+        Op::Set(_) | Op::Delete { collection: None } => false,
+        Op::Add { sets_ttl, .. } => sets_ttl,
+        Op::Delete { collection: Some(_) } | Op::SetTtl { .. } | Op::Expire { .. } | Op::Edit { .. } => true,
+    };
+    put.context.as_ref().filter(|_| needs_all || is_home && mode == Mode::Lww)
 }
 
 /// Reads the key before three kinds of writes. For a delete without a context, returns the context of what was read,
@@ -259,7 +259,7 @@ async fn prepare(
     deadline: Mono,
     explain: &mut Explain,
 ) -> Result<Option<Context>, Failure> {
-    let blind_delete = (put.content == Content::Tombstone || put.removes()) && put.context.is_none();
+    let blind_delete = (put.op.is_delete() || put.op.removes_elements()) && put.context.is_none();
     let builds_on = builds_on(put, mode, own.hint_for.is_empty());
     let is_behind = match builds_on {
         Some(context) => !own.replica.has_seen(&put.key, context).await,
@@ -288,7 +288,7 @@ async fn prepare(
             if (put.retry || is_behind || is_collection) && !got.record.is_empty() || is_known {
                 own.merge(node, put, &got.record, deadline).await?;
             }
-            Ok((blind_delete && put.edits.is_none()).then_some(got.context))
+            Ok((blind_delete && !put.op.is_for_collection()).then_some(got.context))
         }
         Err(failure) if blind_delete => Err(Failure { outcome: Outcome::NotApplied, ..failure }),
         // The read failed, so an earlier attempt may stay unnoticed. If the write then gets a second dot, the homes

@@ -3,20 +3,23 @@
 //!
 //! Invariant: a replica takes each dot from a live counter and never from a stored clock.
 
+mod apply;
+
 use crate::probe::Probe;
 use crate::replica::{Replica, Role, Sent, check_clock, united};
 use crate::store::{BatchId, StoredRecord, disk};
+use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
-use gramme_core::collection::{self, Edit, To, Unchanged, elements_of};
-use gramme_core::counter::{self, Change};
+use gramme_core::collection::{self, elements_of};
+use gramme_core::counter;
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
 use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
 use gramme_storage::EngineError;
-use gramme_wire::{Expect, Put, Reason};
+use gramme_wire::{Expect, Op, Put, Reason};
 use std::rc::Rc;
 
 /// A write that was added to a batch of the store. The write is durable once `batch` is.
@@ -66,76 +69,44 @@ impl Replica {
         let is_lost = matches!(stored, Err(EngineError::Corrupt(_))) && self.alone.get();
         let local =
             if is_lost { self.give_up(&row).await? } else { stored.map_err(|cause| self.refusal(cause))? };
-        if let Some(minted) = self.adopt(put, &row, &local) {
+        let now_ms = self.env.time_ms();
+        if let Some(minted) = self.adopt(put, &row, &local, now_ms) {
             self.env.probe(Probe::RetryAdopted);
             return Ok(minted);
         }
-        let is_new = |sibling: &Sibling| found.as_ref().is_some_and(|it| !it.clock.covers(sibling.dot));
-        // Another client may have written since the coordinator compared the value for a conditional put.
-        let has_changed = match put.expect {
-            None => false,
-            Some(Expect::Elements(_)) => {
-                !put.finds_as_expected(local.record(), settings.mode, self.env.time_ms())
-            }
-            // The read has left out a tombstone that another home has reclaimed already.
-            Some(Expect::Absent) => local.record().values(self.env.time_ms()).any(is_new),
-            Some(_) => local.record().siblings().iter().any(is_new),
-        };
-        if has_changed {
+        if has_changed(put, local.record(), found.as_ref(), settings.mode, now_ms) {
             return Err(Reason::Unexpected);
         }
-        // In an `lww` bucket the write replaces such a tombstone too.
-        let found = found.filter(|_| (put.expect, settings.mode) != (Some(Expect::Absent), Mode::Lww));
-        if put.adds.is_some() && !hint_for.is_empty() {
+        if matches!(put.op, Op::Add { .. }) && !hint_for.is_empty() {
             // The homes may have counted further.
             return Err(Reason::Unavailable);
         }
-        let seen = put.context.as_ref().filter(|_| needs_latest(put, local.record(), self.env.time_ms()));
+        let seen = put.context.as_ref().filter(|_| needs_latest(&put.op, local.record(), now_ms));
         if seen.is_some_and(|seen| !self.knows(local.record(), seen)) {
             return Err(Reason::Stale);
         }
-        // A change of a collection replaces only what it builds on. Its client may have seen elements that are not here.
-        let given = put.context.clone().filter(|_| put.edits.is_none()).or(found);
-        let mut saw = given.unwrap_or_else(|| blindly(local.record(), settings.mode));
-        let mut sibling = self.sibling(put, settings);
-        if put.adds.is_some() && collection::shown(local.record(), self.env.time_ms()).is_some() {
-            return Err(Reason::Invalid(WRONG_KIND.to_string()));
-        }
-        if settings.mode == Mode::Lww && (put.adds.is_some() || counter::has_runs(local.record())) {
-            self.count(local.record(), change_of(put, &sibling, self.env.time_ms()), &mut sibling, &mut saw)?;
-        }
-        if put.edits.is_some() && settings.mode != Mode::Lww {
-            return Err(Reason::Invalid("hashes, sets and lists live in buckets of mode lww".to_string()));
-        }
-        if settings.mode == Mode::Lww && (put.edits.is_some() || collection::has_seen(local.record())) {
-            let until = |from: u64| expiry_of(put, &sibling, from);
-            let now_ms = self.env.time_ms();
-            let change = match (&put.edits, extended(put), &put.content) {
-                (Some(edits), _, Content::Value(_)) => collection::Change::Edit {
-                    edits,
-                    first: until(now_ms),
-                    expiry: put.extends.map(|_| until(now_ms)),
-                },
-                (None, Some(stamp), Content::Value(_)) => collection::Change::Extend(until(stamp.ms())),
-                _ => collection::Change::Replace,
-            };
-            self.collect(local.record(), change, &mut sibling, &mut saw)?;
-            check_size(put, &sibling, settings)?;
-        }
+        let stamp = put.op.kept_stamp().unwrap_or_else(|| self.hlc.borrow_mut().next(now_ms));
+        let write = PendingWrite {
+            put,
+            stored: local.record(),
+            settings,
+            runs_kept: self.runs_kept(local.record()),
+            now_ms,
+            sibling: self.sibling(put, settings, stamp),
+            saw: replaced_by(put, found, local.record(), settings.mode),
+        };
+        let (sibling, saw) = write.apply()?;
         let dot = sibling.dot;
         // The values that a delete overwrites must stay deleted after its tombstone is removed. So the delete treats
         // them as if the client had read them.
-        let mut record = match put.context.is_some() || put.content == Content::Tombstone {
+        let mut record = match put.context.is_some() || put.op.is_delete() {
             true => local.record().put(&saw, sibling),
             false => local.record().put_over_found(&saw, sibling),
         };
         record.collapse_retries();
         check_siblings(local.record(), &record, settings)?;
         let hint_for = united(&local.hint_for, hint_for);
-        let number = put.adds.and_then(|_| match &record.sibling(dot)?.content {
-            Content::Value(text) => counter::whole(text),
-            Content::Tombstone | Content::Elements(_) => None,
-        });
+        let number = if matches!(put.op, Op::Add { .. }) { number_at(&record, dot) } else { None };
         Ok(Minted { number, ..self.mint(row, &local, record, hint_for, dot, saw)? })
     }
 
@@ -174,42 +145,6 @@ impl Replica {
         }
         let record = local.record().put(&saw, tombstone);
         self.mint(row, &local, record, Vec::new(), dot, saw).map(Some)
-    }
-
-    /// Completes a write of a key that is a number, or was one: see [`counter`]. The write replaces all that is stored.
-    fn count(
-        &self,
-        local: &Record,
-        change: Change,
-        sibling: &mut Sibling,
-        saw: &mut Context,
-    ) -> Result<(), Reason> {
-        let written = counter::write(local, sibling, change, self.runs_kept(local), self.env.time_ms());
-        if written.map_err(|no_sum| Reason::Invalid(no_sum.to_string()))? {
-            cover(local, saw);
-        }
-        Ok(())
-    }
-
-    /// Completes a write of a key that is a collection, or was one: see [`collection`].
-    fn collect(
-        &self,
-        local: &Record,
-        change: collection::Change<'_>,
-        sibling: &mut Sibling,
-        saw: &mut Context,
-    ) -> Result<(), Reason> {
-        let written = collection::write(local, sibling, change, self.runs_kept(local), self.env.time_ms());
-        let is_over_all = written.map_err(|unchanged| {
-            Reason::Invalid(match unchanged {
-                Unchanged::WrongKind => WRONG_KIND.to_string(),
-                Unchanged::NoSum(no_sum) => no_sum.to_string(),
-            })
-        })?;
-        if is_over_all {
-            cover(local, saw);
-        }
-        Ok(())
     }
 
     /// Adds the record with the new write to the batch being filled, and marks the write's dot as used.
@@ -256,9 +191,9 @@ impl Replica {
         })
     }
 
-    fn adopt(&self, put: &Put, row: &Bytes, local: &StoredRecord) -> Option<Minted> {
-        let name = put.is_named.then_some(put.request);
-        let number = name.and_then(|name| counter::counted(local.record(), name, self.env.time_ms()));
+    fn adopt(&self, put: &Put, row: &Bytes, local: &StoredRecord, now_ms: u64) -> Option<Minted> {
+        let name = matches!(put.op, Op::Add { named: true, .. }).then_some(put.request);
+        let number = name.and_then(|name| counter::counted(local.record(), name, now_ms));
         let dot = if number.is_some() { Dot::default() } else { put.made_in(local.record())? };
         let saw = put.context.clone().unwrap_or_default();
         let record = local.record();
@@ -277,13 +212,13 @@ impl Replica {
         }
     }
 
-    fn sibling(&self, put: &Put, settings: &BucketSettings) -> Sibling {
-        let stamp = extended(put).unwrap_or_else(|| self.hlc.borrow_mut().next(self.env.time_ms()));
+    fn sibling(&self, put: &Put, settings: &BucketSettings, stamp: Stamp) -> Sibling {
+        let content = put.op.content();
         let until = |at: u64| at.saturating_sub(stamp.ms()).max(1);
         Sibling {
             dot: self.next_dot(),
-            checksum: checksum(&put.content),
-            content: put.content.clone(),
+            checksum: checksum(&content),
+            content,
             stamp,
             request: put.request,
             author: self.node,
@@ -296,65 +231,38 @@ impl Replica {
 
 /// Whether a put would do harm at a replica that lacks what its client has read. A new time to live would be stored with an old
 /// value, a removal would miss its elements, and an edit would start a collection anew whose expiry was postponed.
-fn needs_latest(put: &Put, local: &Record, now_ms: u64) -> bool {
+fn needs_latest(op: &Op, local: &Record, now_ms: u64) -> bool {
     let has_expired = || local.expires_ms().is_some_and(|at| at <= now_ms);
-    extended(put).is_some() || put.removes() || put.edits.is_some() && has_expired()
+    op.kept_stamp().is_some() || op.removes_elements() || op.is_for_collection() && has_expired()
 }
 
-/// Refuses an element that is larger than a value may be, and a collection that has grown too large.
-fn check_size(put: &Put, sibling: &Sibling, settings: &BucketSettings) -> Result<(), Reason> {
-    let edits = put.edits.iter().flat_map(|edits| &edits.list);
-    // The siblings of a collection may be too large together. Then clients must be able to remove elements.
-    let only_removes = edits.clone().all(|edit| edit.to == To::Gone);
-    let bytes_of = |edit: &Edit| match &edit.to {
-        To::Value(value) => edit.name.len().max(value.len()),
-        To::Sum(_) => edit.name.len(),
-        To::Gone => 0,
-    };
-    let largest = edits.map(|edit| bytes_of(edit) as u64).max();
-    if let Some(bytes) = largest.filter(|&bytes| bytes > settings.value_bytes_max) {
-        return Err(Reason::ValueTooLarge { bytes, max: settings.value_bytes_max });
-    }
-    match &sibling.content {
-        Content::Elements(elements) if !only_removes => elements
-            .check_size()
-            .map_err(|too_large| Reason::Invalid(format!("{too_large}: remove some elements"))),
-        _ => Ok(()),
+/// Whether another client has written since the coordinator checked the put's condition against `found`.
+fn has_changed(put: &Put, local: &Record, found: Option<&Context>, mode: Mode, now_ms: u64) -> bool {
+    let is_new = |sibling: &Sibling| found.is_some_and(|found| !found.clock.covers(sibling.dot));
+    match put.expect {
+        None => false,
+        Some(Expect::Elements(_)) => !put.finds_as_expected(local, mode, now_ms),
+        // The read has left out a tombstone that another home has reclaimed already.
+        Some(Expect::Absent) => local.values(now_ms).any(is_new),
+        Some(_) => local.siblings().iter().any(is_new),
     }
 }
 
-/// Makes a write replace all that a record has.
-fn cover(local: &Record, saw: &mut Context) {
-    let all = Context::of(local, None);
-    saw.clock.join(&all.clock);
-    saw.requests.extend(all.requests);
+/// Returns the context of what a put replaces at least: what its client or its coordinator has read.
+fn replaced_by(put: &Put, found: Option<Context>, local: &Record, mode: Mode) -> Context {
+    // In an `lww` bucket a put that expects no value also replaces a tombstone that the read has left out.
+    let found = found.filter(|_| (put.expect, mode) != (Some(Expect::Absent), Mode::Lww));
+    // A change of a collection replaces only what it builds on. Its client may have seen elements that are not here.
+    let given = put.context.clone().filter(|_| !put.op.is_for_collection());
+    given.or(found).unwrap_or_else(|| blindly(local, mode))
 }
 
-/// The words of Redis, by which its clients know the error.
-const WRONG_KIND: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
-
-/// Returns what a put does to a number. The sibling has its time to live.
-fn change_of(put: &Put, sibling: &Sibling, now_ms: u64) -> Change {
-    let until = |from: u64| expiry_of(put, sibling, from);
-    match (put.adds, extended(put), &put.content) {
-        (Some(by), ..) => {
-            let name = put.is_named.then_some(put.request);
-            Change::Add { by, first: until(now_ms), expiry: put.extends.map(|_| until(now_ms)), name }
-        }
-        (None, Some(stamp), Content::Value(_)) => Change::Extend(stamp, until(stamp.ms())),
-        _ => Change::Replace,
+/// Returns the number that the write with this dot has stored.
+fn number_at(record: &Record, dot: Dot) -> Option<i64> {
+    match &record.sibling(dot)?.content {
+        Content::Value(text) => counter::whole(text),
+        Content::Tombstone | Content::Elements(_) => None,
     }
-}
-
-/// Returns the stamp of the earlier value, if a put changes no more than its time to live.
-fn extended(put: &Put) -> Option<Stamp> {
-    put.extends.filter(|_| put.adds.is_none() && put.edits.is_none())
-}
-
-/// Returns when the value of a put expires that lives from this time on; 0 means never.
-fn expiry_of(put: &Put, sibling: &Sibling, from_ms: u64) -> u64 {
-    let counted = if sibling.ttl_ms == 0 { 0 } else { from_ms.saturating_add(sibling.ttl_ms) };
-    put.expires_ms.unwrap_or(counted)
 }
 
 /// Returns the context for a put that came without one. In a `siblings` bucket the context is empty, so the put

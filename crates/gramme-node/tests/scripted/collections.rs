@@ -7,19 +7,19 @@ use crate::world::*;
 use bytes::Bytes;
 use gramme_core::codec::decode_record;
 use gramme_core::collection::{self, Edit, Edits, Expected, Kind, To};
-use gramme_core::{Content, Context, Key, Record, RequestId};
+use gramme_core::{Context, Key, Record, RequestId};
 use gramme_node::request::{Call, Get, Request, Response};
 use gramme_node::rows::{KIND_DATA, KIND_ELEMENT};
-use gramme_wire::{Body, Expect, PeerReply, PeerRequest, Put};
+use gramme_wire::{Body, Expect, Op, PeerReply, PeerRequest, Put};
 use std::collections::BTreeMap;
 
 /// Changes fields of a hash: to this text, or removes them if there is none.
 fn edit(fields: impl Iterator<Item = u32>, text: Option<&str>, request: u128) -> Request {
     let to = |n| text.map_or(To::Gone, |text| To::Value(format!("{text} {n}").into()));
     let list = fields.map(|n| Edit { name: format!("field {n:04}").into(), to: to(n) }).collect();
-    let edits = Some(Edits { kind: Kind::Hash, clears: false, list });
+    let op = Op::edit(Edits { kind: Kind::Hash, clears: false, list });
     let context = Some(Context::blind());
-    write(Put { edits, context, ..Put::new(hash(), Content::Value(Bytes::new()), RequestId(request)) })
+    write(Put { context, ..Put::with_op(hash(), op, RequestId(request)) })
 }
 
 fn hash() -> Key {
@@ -218,9 +218,9 @@ fn a_delete_takes_all_elements_that_its_client_has_seen() {
     let (first, second) = (Story::at_home(), Story::at_second_home());
     let put = first.asks(edit(0..4, Some("old"), 1));
     talk(&[&first]);
-    let edits = Some(Edits { kind: Kind::Hash, clears: true, list: Vec::new() });
+    let op = Op::Delete { collection: Some(Kind::Hash) };
     let context = Some(put.done().context);
-    let put = Box::new(Put { edits, context, ..Put::new(hash(), Content::Tombstone, RequestId(2)) });
+    let put = Box::new(Put { context, ..Put::with_op(hash(), op, RequestId(2)) });
     second.lose(&second.list[2..3]);
     second.peer_says(second.list[3], 7, 900_000, PeerRequest::Forward { put });
     second.heard().iter().for_each(|said| second.answers(said, bring(said, &second, &first)));
@@ -325,7 +325,7 @@ fn a_write_that_expects_its_elements_fails_only_if_these_change_before_it() {
         first.lose(&first.list[2..3]);
         let Request::Put(put) = edit(3..4, None, 2) else { panic!("a put") };
         let read = collection::shown(&held(&first), 0);
-        let expected = Expected::of(read.as_deref(), put.edits.as_ref().expect("it has edits"), None);
+        let expected = Expected::of(read.as_deref(), put.op.edits().expect("it has edits"), None);
         let taking = first.asks(write(Put { expect: Some(Expect::Elements(expected)), ..*put }));
         let reads = first.heard();
         first.asks(edit(meanwhile..meanwhile + 1, Some("new"), 3));
@@ -340,11 +340,8 @@ fn a_write_that_expects_its_elements_fails_only_if_these_change_before_it() {
 fn a_delete_for_which_its_client_allows_more_time_waits_longer_for_the_first_home() {
     for (timeout_ms, coordinators) in [(1000, 2), (9000, 1)] {
         let story = Story::at_fallback();
-        let edits = Some(Edits { kind: Kind::Hash, clears: true, list: Vec::new() });
-        story.calls(Call::new(
-            timeout_ms,
-            write(Put { edits, ..Put::new(hash(), Content::Tombstone, RequestId(2)) }),
-        ));
+        let op = Op::Delete { collection: Some(Kind::Hash) };
+        story.calls(Call::new(timeout_ms, write(Put::with_op(hash(), op, RequestId(2)))));
         story.pass_ms(900);
         assert_eq!(story.heard_words().iter().filter(|(_, word)| *word == "forward").count(), coordinators);
     }

@@ -4,10 +4,10 @@ use crate::world::*;
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::collection::{Edit, Edits, Kind, To};
-use gramme_core::{Content, Frontier, Key, Outcome, Record};
+use gramme_core::{Frontier, Key, Outcome, Record};
 use gramme_node::Probe;
 use gramme_node::request::Request;
-use gramme_wire::{Body, Expect, PeerReply, PeerRequest, Put, Reason};
+use gramme_wire::{Body, Expect, Op, PeerReply, PeerRequest, Put, Reason};
 
 fn expecting(name: &str, value: &'static str, request: u128, expect: Expect) -> Put {
     Put { expect: Some(expect), ..put(name, value, request) }
@@ -68,10 +68,10 @@ fn a_retry_of_a_conditional_edit_finds_its_first_attempt_also_under_another_writ
     let push = |name: &'static str, request| {
         let to = To::Value(Bytes::from_static(b"item"));
         let list = vec![Edit { name: Bytes::from_static(name.as_bytes()), to }];
-        let edits = Some(Edits { kind: Kind::List, clears: false, list });
+        let op = Op::edit(Edits { kind: Kind::List, clears: false, list });
         write(Put {
             key: Key::new("default", b"k").unwrap(),
-            edits,
+            op,
             ..expecting("k", "", request, Expect::Absent)
         })
     };
@@ -222,7 +222,7 @@ fn the_places_of_silent_homes_are_asked_for_durable_hints() {
 #[test]
 fn a_key_is_absent_if_another_home_has_reclaimed_the_tombstone_that_is_still_here() {
     let story = Story::at_home();
-    let delete = story.asks(write(Put { content: Content::Tombstone, ..put("k", "", 1) }));
+    let delete = story.asks(write(Put { op: Op::Delete { collection: None }, ..put("k", "", 1) }));
     homes_hold(&story, &Record::new());
     let dot = delete.done().dot;
     let again = story.asks(write(expecting("k", "new", 2, Expect::Absent)));

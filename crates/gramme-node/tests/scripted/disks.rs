@@ -10,7 +10,7 @@ use gramme_core::{Content, Frontier, Outcome, Record};
 use gramme_node::request::{Get, ListPage, Request};
 use gramme_node::{DataState, Probe};
 use gramme_storage::EngineError;
-use gramme_wire::{Body, Entry, Expect, PeerReply, PeerRequest, PullOf, PullPage, Put, Reason};
+use gramme_wire::{Body, Entry, Expect, Op, PeerReply, PeerRequest, PullOf, PullPage, Put, Reason};
 
 fn read_one(name: &str) -> Request {
     Request::Get(Get { r: Some(Level::One), ..get(name) })
@@ -134,7 +134,7 @@ fn a_nearly_full_disk_takes_what_makes_room_and_nothing_else() {
         assert!(failure.to_string().contains("no space left"), "{failure}");
     }
     assert!(story.node.status().full);
-    story.asks(write(Put { content: Content::Tombstone, ..put("k", "", 3) })).done();
+    story.asks(write(Put { op: Op::Delete { collection: None }, ..put("k", "", 3) })).done();
     assert!(
         story.asks(read_one("k")).got().record.siblings().iter().all(|s| s.content == Content::Tombstone)
     );

@@ -7,7 +7,7 @@ use gramme_core::{Record, Sibling, Stamp, View};
 use gramme_node::request::Response;
 use gramme_node::{DataState, Probe};
 use gramme_storage::memory::MemoryEngine;
-use gramme_wire::{Body, PeerReply, PeerRequest, Put};
+use gramme_wire::{Body, Op, PeerReply, PeerRequest, Put};
 
 fn short_lived(name: &str, ttl_ms: u64) -> Put {
     Put { ttl_ms: Some(ttl_ms), w: Some(gramme_core::bucket::Level::One), ..put(name, "v", 1) }
@@ -77,8 +77,8 @@ fn a_value_that_is_to_live_longer_hides_no_newer_one_and_no_burial_hides_it() {
     story.asks(write(put("k", "newer", 2)));
     merges_within(&story, 1_000);
     let context = Some(gramme_core::Context::of(&old, None));
-    let extends = Some(old.siblings()[0].stamp);
-    story.asks(write(Put { context, extends, ttl_ms: Some(60_000), ..put("k", "v", 3) }));
+    let op = Op::SetTtl { stamp: old.siblings()[0].stamp, value: "v".into() };
+    story.asks(write(Put { context, op, ttl_ms: Some(60_000), ..put("k", "v", 3) }));
     let both = merges_within(&story, 1_000).remove(0);
     let extended = both.siblings().iter().find(|it| it.request.0 == 3).expect("it is there");
     assert_eq!(extended.stamp, old.siblings()[0].stamp, "it keeps its place in time");

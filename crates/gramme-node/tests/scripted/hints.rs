@@ -7,7 +7,7 @@ use gramme_core::{Frontier, NodeId, Outcome, Record};
 use gramme_node::request::{Get, Request};
 use gramme_node::{DataState, Probe};
 use gramme_storage::memory::MemoryEngine;
-use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
+use gramme_wire::{Body, Op, PeerReply, PeerRequest, Put, Reason};
 
 const ONE: Option<Level> = Some(Level::One);
 
@@ -24,7 +24,7 @@ fn values(story: &Story, name: &str) -> Vec<String> {
 }
 
 fn large(name: &str, kib: usize) -> Put {
-    Put { content: gramme_core::record::Content::Value(vec![7; kib << 10].into()), ..put(name, "", 1) }
+    Put { op: Op::Set(vec![7; kib << 10].into()), ..put(name, "", 1) }
 }
 
 #[test]

@@ -11,7 +11,8 @@ use gramme_core::{Content, Context, Frontier, Incarnation, Key, Outcome, Record,
 use gramme_node::request::{Get, Request};
 use gramme_node::{Memory, MemoryLimits, Pressure};
 use gramme_wire::{
-    Body, Compared, Difference, Failure, Generation, PeerReply, PeerRequest, PullPage, Pulled, Put, Reason,
+    Body, Compared, Difference, Failure, Generation, Op, PeerReply, PeerRequest, PullPage, Pulled, Put,
+    Reason,
 };
 
 const LIMITS: MemoryLimits = MemoryLimits { limit_bytes: 6 << 20, ceiling_bytes: 8 << 20 };
@@ -70,9 +71,9 @@ fn hash() -> Key {
 
 fn edit(fields: std::ops::Range<u32>, to: To, request: u128) -> Put {
     let list = fields.map(|n| Edit { name: n.to_string().into(), to: to.clone() }).collect();
-    let edits = Some(Edits { kind: Kind::Hash, clears: false, list });
-    let put = Put::new(hash(), Content::Value(Bytes::new()), RequestId(request));
-    Put { edits, context: Some(Context::blind()), ..put }
+    let op = Op::edit(Edits { kind: Kind::Hash, clears: false, list });
+    let put = Put::with_op(hash(), op, RequestId(request));
+    Put { context: Some(Context::blind()), ..put }
 }
 
 #[test]

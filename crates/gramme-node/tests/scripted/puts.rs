@@ -8,7 +8,7 @@ use gramme_core::{Context, NodeId, Outcome, Record, RequestId, Sibling};
 use gramme_node::DataState;
 use gramme_storage::EngineError;
 use gramme_storage::memory::MemoryEngine;
-use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
+use gramme_wire::{Body, Op, PeerReply, PeerRequest, Put, Reason};
 
 #[test]
 fn a_put_is_answered_once_one_other_home_and_its_own_disk_have_it() {
@@ -331,7 +331,7 @@ fn a_forward_that_stays_unanswered_goes_to_one_further_home_with_the_same_reques
 #[test]
 fn an_addition_that_stays_unanswered_goes_to_no_further_home() {
     let story = Story::at_fallback();
-    let put = story.asks(write(Put { adds: Some(1), ..put("k", "", 9) }));
+    let put = story.asks(write(Put { op: Op::add(1), ..put("k", "", 9) }));
     assert_eq!(story.heard_words(), [(story.list[0], "forward")], "the first home adds");
     story.pass_ms(1_100);
     assert!(story.heard_words().iter().all(|said| said.1 != "forward"), "another one might add it again");
@@ -342,8 +342,8 @@ fn an_addition_that_stays_unanswered_goes_to_no_further_home() {
 fn an_addition_to_a_field_that_stays_unanswered_goes_to_no_further_home() {
     let story = Story::at_fallback();
     let add = Edit { name: "count".into(), to: To::Sum(1) };
-    let edits = Some(Edits { kind: Kind::Hash, clears: false, list: vec![add] });
-    let put = story.asks(write(Put { edits, ..put("k", "", 9) }));
+    let op = Op::edit(Edits { kind: Kind::Hash, clears: false, list: vec![add] });
+    let put = story.asks(write(Put { op, ..put("k", "", 9) }));
     assert_eq!(story.heard_words(), [(story.list[0], "forward")], "the first home adds");
     story.pass_ms(1_100);
     assert!(story.heard_words().iter().all(|said| said.1 != "forward"), "another one would add it again");

@@ -10,7 +10,7 @@ use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;
 use gramme_core::{Key, Outcome};
 use gramme_node::request::Got;
-use gramme_wire::{Done, Failure, Put, Reason};
+use gramme_wire::{Done, Failure, Op, Put, Reason};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
@@ -53,7 +53,7 @@ pub(crate) async fn put_back_for_ever(shard: ShardHandle, mut overdue: Unbounded
                             "put {count} elements back into {key:?}: a node had taken them, and did not say that its client has them"
                         );
                     }
-                    Err(failure) if matches!(failure.reason, Reason::Invalid(_)) => {
+                    Err(failure) if matches!(failure.reason, Reason::Invalid(_) | Reason::WrongType) => {
                         return tracing::warn!("elements of {key:?} cannot be put back: {failure}");
                     }
                     Err(_) => sleep(BETWEEN).await,
@@ -75,9 +75,9 @@ async fn put_back(shard: &ShardHandle, taken: &Taken) -> Result<usize, Box<Failu
         gone.map(|(name, value)| Edit { name: name.clone(), to: To::Value(value.clone()) }).collect();
     let count = list.len();
     if count > 0 {
-        let edits = Some(Edits { kind: taken.kind, clears: false, list });
+        let op = Op::edit(Edits { kind: taken.kind, clears: false, list });
         let put = client.put(&taken.key, Content::Value(Default::default()));
-        client.write_as(Put { edits, ..put }, REQUEST_MS).await?;
+        client.write_as(Put { op, ..put }, REQUEST_MS).await?;
     }
     Ok(count)
 }

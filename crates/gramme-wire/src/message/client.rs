@@ -1,9 +1,10 @@
 //! A client's write and its result, as nodes pass them on.
 
+use super::Op;
 use bytes::Bytes;
 use gramme_core::bucket::{Level, Mode};
-use gramme_core::collection::{self, Edit, Edits, Expected, To};
-use gramme_core::hlc::Stamp;
+use gramme_core::collection::{self, Edit, Expected, To};
+use gramme_core::counter::NoSum;
 use gramme_core::limits::SIBLING_BYTES_VALUES_MAX;
 use gramme_core::limits::elements_ms;
 use gramme_core::record::{Content, Spent, checksum};
@@ -14,8 +15,7 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Put {
     pub key: Key,
-    /// The value, or a tombstone for a delete.
-    pub content: Content,
+    pub op: Op,
     /// The content type that the client gave; empty if it gave none.
     pub content_type: Bytes,
     pub meta: Vec<(Bytes, Bytes)>,
@@ -37,28 +37,21 @@ pub struct Put {
     pub buffered: Option<bool>,
     /// A condition on what the key holds. If it does not hold, the coordinator does not carry out the write.
     pub expect: Option<Expect>,
-    /// Set if this write gives an earlier value another time to live: the stamp of the earlier write. This write
-    /// takes the same stamp, so that it hides no newer value. `None` for all other writes, which get the present time
-    /// as their stamp.
-    pub extends: Option<Stamp>,
-    /// What to add to the number under the key. The coordinator ignores the content. The number keeps its time to live,
-    /// unless `extends` is set.
-    pub adds: Option<i64>,
-    /// Whether the client has named the addition by `request`, so that it can send it again.
-    pub is_named: bool,
-    /// What to change in the hash or set under the key. The coordinator ignores the content. The time to live stays, unless
-    /// `extends` is set.
-    pub edits: Option<Edits>,
     /// Whether the answer should say which nodes were asked and when each answered.
     pub explain: bool,
 }
 
 impl Put {
-    /// Makes a write that leaves all options to the bucket.
+    /// Makes a write that stores a value or a tombstone, and leaves all options to the bucket.
     pub fn new(key: Key, content: Content, request: RequestId) -> Put {
+        Put::with_op(key, content.into(), request)
+    }
+
+    /// Makes a write that leaves all options to the bucket.
+    pub fn with_op(key: Key, op: Op, request: RequestId) -> Put {
         Put {
             key,
-            content,
+            op,
             content_type: Bytes::new(),
             meta: Vec::new(),
             ttl_ms: None,
@@ -70,34 +63,26 @@ impl Put {
             retry: false,
             buffered: None,
             expect: None,
-            extends: None,
-            adds: None,
-            is_named: false,
-            edits: None,
             explain: false,
         }
     }
 
-    /// Whether a second coordinator would recognise this write. It would count an addition without a name again, and
-    /// every addition to an element of a collection.
-    pub fn is_repeatable(&self) -> bool {
-        let mut edits = self.edits.iter().flat_map(|edits| &edits.list);
-        let counts = self.adds.is_some() && !self.is_named;
-        !counts && !edits.any(|edit| matches!(edit.to, To::Sum(_)))
+    /// Whether the write goes to the key's first home, because of its operation or its condition.
+    pub fn needs_first_home(&self) -> bool {
+        self.expect.is_some() || self.op.needs_first_home()
+    }
+
+    /// Whether the coordinator reads a majority of the homes first, because of the operation or the condition.
+    pub fn reads_first(&self) -> bool {
+        self.expect.is_some() || self.op.reads_first()
     }
 
     /// Returns how many milliseconds a coordinator may be busy with the elements of this write.
     pub fn work_ms(&self) -> u64 {
-        let list = self.edits.as_ref().map_or(&[][..], |edits| &edits.list);
+        let list = self.op.edits().map_or(&[][..], |edits| &edits.list);
         let bytes_of =
             |edit: &Edit| edit.name.len() + if let To::Value(value) = &edit.to { value.len() } else { 0 };
         elements_ms(list.len(), list.iter().map(bytes_of).sum::<usize>() as u64)
-    }
-
-    /// Whether the write takes elements out of a collection. A tombstone with edits takes all.
-    pub fn removes(&self) -> bool {
-        let takes = |edits: &Edits| edits.list.iter().any(|edit| edit.to == To::Gone);
-        self.edits.as_ref().is_some_and(|edits| self.content == Content::Tombstone || takes(edits))
     }
 
     /// Whether a record is as this write expects it, if it expects anything.
@@ -110,7 +95,7 @@ impl Put {
             Expect::NotTag(tag) => !tagged(tag),
             Expect::Elements(expected) => {
                 let held = collection::shown(record, now_ms);
-                self.edits.as_ref().is_some_and(|edits| expected.holds(held.as_deref(), edits))
+                self.op.edits().is_some_and(|edits| expected.holds(held.as_deref(), edits))
             }
         })
     }
@@ -118,9 +103,9 @@ impl Put {
     /// Looks for this write in a record and returns its dot. Returns the default dot if the write was overwritten and the
     /// record only remembers its request id, and `None` if the record does not know the write.
     pub fn made_in(&self, record: &Record) -> Option<Dot> {
-        let sum = checksum(&self.content);
+        let sum = checksum(&self.op.content());
         // The coordinator of an edit has stored the whole collection, which this node may not know.
-        let is_it = |checksum: u64| self.edits.is_some() || checksum == sum;
+        let is_it = |checksum: u64| self.op.is_for_collection() || checksum == sum;
         match record.sibling_of(self.request) {
             Some(sibling) if is_it(sibling.checksum) => Some(sibling.dot),
             _ => {
@@ -275,6 +260,10 @@ pub enum Reason {
     OutOfMemory(String),
     /// The request asks for something that this cluster cannot do; the text says what.
     Invalid(String),
+    /// The key holds another type of value than the operation needs.
+    WrongType,
+    /// An addition is impossible: the value is no integer, the sum overflows, or the counter is at a limit.
+    NoSum(NoSum),
     /// This node is no home of the key, or is shutting down.
     Unsuitable,
     /// The condition of a conditional write does not hold.
@@ -315,7 +304,9 @@ impl Reason {
             | Reason::ValueTooLarge { .. }
             | Reason::Unexpected
             | Reason::Damaged
-            | Reason::Invalid(_) => false,
+            | Reason::Invalid(_)
+            | Reason::WrongType
+            | Reason::NoSum(_) => false,
         }
     }
 
@@ -333,7 +324,7 @@ impl Reason {
             Reason::ValueTooLarge { .. } => "value_too_large",
             Reason::Disk(_) => "disk",
             Reason::OutOfMemory(_) => "out_of_memory",
-            Reason::Invalid(_) => "invalid",
+            Reason::Invalid(_) | Reason::WrongType | Reason::NoSum(_) => "invalid",
             Reason::Unsuitable => "unsuitable",
             Reason::Unexpected => "precondition_failed",
             Reason::HintsFull => "hints_full",
@@ -385,6 +376,10 @@ impl fmt::Display for Reason {
             }
             Reason::Disk(cause) | Reason::OutOfMemory(cause) => write!(f, "{cause}"),
             Reason::Invalid(what) => write!(f, "{what}"),
+            Reason::WrongType => {
+                write!(f, "WRONGTYPE Operation against a key holding the wrong kind of value")
+            }
+            Reason::NoSum(no_sum) => write!(f, "{no_sum}"),
             Reason::Unsuitable => write!(
                 f,
                 "this node serves nobody now, since it is no member of the cluster or is stopping: ask another"

@@ -3,21 +3,24 @@
 use super::source::Source;
 use super::write::flags;
 use crate::frame::WireError;
-use crate::message::{Done, Expect, Failure, Put, Reason};
+use crate::message::{Done, Expect, Failure, Op, Put, Reason};
 use crate::outgoing::FrameWriter;
+use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::codec::{BadBytes, Reader, read_clock, write_clock};
 use gramme_core::collection::{Edit, Edits, Expected, Kind, To};
+use gramme_core::counter::{self, NoSum};
 use gramme_core::hlc::Stamp;
 use gramme_core::limits::{EXPLAIN_LINES_MAX, META_ENTRIES_MAX, SPENT_MAX};
 use gramme_core::record::{Content, Spent};
 use gramme_core::{Context, Dot, Incarnation, NodeId, Outcome, RequestId};
+
 pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
     w.bytes(put.key.joined());
     w.u128(put.request.0);
     w.u8(put.pw);
     w.u8(flags([
-        (PUT_TOMBSTONE, !matches!(put.content, Content::Value(_))),
+        (PUT_TOMBSTONE, put.op.is_delete()),
         (PUT_TTL, put.ttl_ms.is_some()),
         (PUT_CONTEXT, put.context.is_some()),
         (PUT_W, put.w.is_some()),
@@ -26,7 +29,7 @@ pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
         (PUT_BUFFERED, put.buffered.is_some()),
         (PUT_EXPECT, put.expect.is_some()),
     ]));
-    if let Content::Value(value) = &put.content {
+    if let Content::Value(value) = &put.op.content() {
         w.bytes(value);
     }
     if let Some(ttl_ms) = put.ttl_ms {
@@ -66,22 +69,59 @@ pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
         w.slice(name);
         w.slice(value);
     }
-    if put.extends.is_some() || put.adds.is_some() || put.edits.is_some() || put.expires_ms.is_some() {
-        w.u64(put.extends.map_or(0, |stamp| stamp.0));
-    }
-    if let Some(by) = put.adds {
-        w.u8(if put.is_named { 2 } else { 1 });
-        w.u64(by as u64);
-    } else if let Some(edits) = &put.edits {
-        w.u8(0);
-        write_edits(w, edits);
-    } else if put.expires_ms.is_some() {
-        w.u8(0);
-        w.u8(0);
-    }
+    write_op(w, &put.op, put.expires_ms.is_some());
     if let Some(at) = put.expires_ms {
         w.varint(at);
     }
+}
+
+/// Writes what an operation has besides its content. Fields that are 0 are left out, unless more follows them.
+fn write_op(w: &mut FrameWriter<'_>, op: &Op, more_follows: bool) {
+    match op {
+        Op::Set(_) | Op::Delete { collection: None } if !more_follows => {}
+        Op::Set(_) | Op::Delete { collection: None } | Op::SetTtl { .. } | Op::Expire { .. } => {
+            w.u64(op.kept_stamp().map_or(0, |stamp| stamp.0));
+            if more_follows {
+                w.u8(ADDS_NOTHING);
+                w.u8(NO_COLLECTION);
+            }
+        }
+        Op::Delete { collection: Some(kind) } => {
+            w.u64(0);
+            w.u8(ADDS_NOTHING);
+            write_edits(w, &Edits { kind: *kind, clears: true, list: Vec::new() });
+        }
+        Op::Add { by, named, sets_ttl, .. } => {
+            w.u64((*sets_ttl).into());
+            w.u8(if *named { ADDS_NAMED } else { ADDS });
+            w.u64(*by as u64);
+        }
+        Op::Edit { edits, sets_ttl } => {
+            w.u64((*sets_ttl).into());
+            w.u8(ADDS_NOTHING);
+            write_edits(w, edits);
+        }
+    }
+}
+
+/// Reads the rest of an operation. For an addition or an edit, any stamp but 0 means that it sets the time to live.
+fn read_op(r: &mut Source<'_>, value: Option<Bytes>) -> Result<Op, WireError> {
+    let stamp = if r.r.remaining() > 0 { r.r.u64()? } else { 0 };
+    let sets_ttl = stamp > 0;
+    let adds = if r.r.remaining() > 0 { r.r.u8()? } else { ADDS_NOTHING };
+    if adds != ADDS_NOTHING {
+        let expected_sum = value.and_then(|text| counter::whole(&text));
+        return Ok(Op::Add { by: r.r.u64()? as i64, named: adds == ADDS_NAMED, sets_ttl, expected_sum });
+    }
+    let edits = if r.r.remaining() > 0 { read_edits(r)? } else { None };
+    Ok(match (value, edits) {
+        (Some(_), Some(edits)) => Op::Edit { edits, sets_ttl },
+        (None, Some(edits)) => Op::Delete { collection: Some(edits.kind) },
+        (Some(value), None) if sets_ttl => Op::SetTtl { stamp: Stamp(stamp), value },
+        (None, None) if sets_ttl => Op::Expire { stamp: Stamp(stamp) },
+        (Some(value), None) => Op::Set(value),
+        (None, None) => Op::Delete { collection: None },
+    })
 }
 
 fn write_edits(w: &mut FrameWriter<'_>, edits: &Edits) {
@@ -106,7 +146,7 @@ fn write_edits(w: &mut FrameWriter<'_>, edits: &Edits) {
 
 fn read_edits(r: &mut Source<'_>) -> Result<Option<Edits>, WireError> {
     let letter = r.r.u8()?;
-    if letter == 0 {
+    if letter == NO_COLLECTION {
         return Ok(None);
     }
     let (kind, clears) = (Kind::of_letter(letter)?, r.flag()?);
@@ -134,7 +174,7 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
     let pw = r.r.u8()?;
     let flags = r.r.u8()?;
     let has = |flag| flags & flag != 0;
-    let content = if has(PUT_TOMBSTONE) { Content::Tombstone } else { Content::Value(r.bytes()?) };
+    let value = if has(PUT_TOMBSTONE) { None } else { Some(r.bytes()?) };
     let ttl_ms = if has(PUT_TTL) { Some(r.r.varint()?) } else { None };
     let context = if has(PUT_CONTEXT) { Some(read_context(r)?) } else { None };
     let w = if has(PUT_W) { Some(Level::from_byte(r.r.u8()?)?) } else { None };
@@ -146,15 +186,12 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
     for _ in 0..count {
         meta.push((r.bytes()?, r.bytes()?));
     }
-    let extends = if r.r.remaining() > 0 { Some(Stamp(r.r.u64()?)).filter(|it| it.0 > 0) } else { None };
-    let kind = if r.r.remaining() > 0 { r.r.u8()? } else { 0 };
-    let adds = if kind > 0 { Some(r.r.u64()? as i64) } else { None };
-    let edits = if kind == 0 && r.r.remaining() > 0 { read_edits(r)? } else { None };
+    let op = read_op(r, value)?;
     let expires_ms = if r.r.remaining() > 0 { Some(r.r.varint()?).filter(|&at| at > 0) } else { None };
     let (retry, explain) = (has(PUT_RETRY), has(PUT_EXPLAIN));
     Ok(Put {
         key,
-        content,
+        op,
         content_type,
         meta,
         ttl_ms,
@@ -166,10 +203,6 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
         retry,
         buffered,
         expect,
-        extends,
-        adds,
-        is_named: kind == 2,
-        edits,
         explain,
     })
 }
@@ -274,6 +307,10 @@ fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
             w.u8(10);
             w.slice(what.as_bytes());
         }
+        Reason::WrongType | Reason::NoSum(_) => {
+            w.u8(10);
+            w.slice(reason.to_string().as_bytes());
+        }
         Reason::Unsuitable => plain(w, 11),
         Reason::Unexpected => plain(w, 12),
         Reason::HintsFull => plain(w, 13),
@@ -308,7 +345,7 @@ fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         7 => Reason::ContextRequired,
         8 => Reason::ValueTooLarge { bytes: detail.u64()?, max: detail.u64()? },
         9 => Reason::Disk(text(&mut detail)?),
-        10 => Reason::Invalid(text(&mut detail)?),
+        10 => parse_invalid(text(&mut detail)?),
         11 => Reason::Unsuitable,
         12 => Reason::Unexpected,
         13 => Reason::HintsFull,
@@ -319,6 +356,13 @@ fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         19 => Reason::OutOfMemory(text(&mut detail)?),
         _ => Reason::Unavailable,
     })
+}
+
+/// Some reasons share their number with `Invalid`, and are told apart by their text.
+fn parse_invalid(text: String) -> Reason {
+    let no_sums = [NoSum::NoInteger, NoSum::Overflow, NoSum::Full, NoSum::Names];
+    let mut typed = no_sums.into_iter().map(Reason::NoSum).chain([Reason::WrongType]);
+    typed.find(|reason| reason.to_string() == text).unwrap_or(Reason::Invalid(text))
 }
 
 /// A context between peers needs no signature, since the handshake has proved who they are.
@@ -379,6 +423,10 @@ const PUT_RETRY: u8 = 16;
 const PUT_EXPLAIN: u8 = 32;
 const PUT_BUFFERED: u8 = 64;
 const PUT_EXPECT: u8 = 128;
+const ADDS_NOTHING: u8 = 0;
+const ADDS: u8 = 1;
+const ADDS_NAMED: u8 = 2;
+const NO_COLLECTION: u8 = 0;
 const EXPECT_ABSENT: u8 = 0;
 const EXPECT_PRESENT: u8 = 1;
 const EXPECT_TAG: u8 = 2;

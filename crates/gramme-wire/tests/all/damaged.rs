@@ -1,7 +1,7 @@
 //! Damaged bytes: the readers of frames, messages, handshakes and Redis commands refuse them, or read something that can
 //! be written and read again.
 
-use crate::common::{framed, one_of_each};
+use crate::common::{framed, one_of_each, one_of_each_op};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::checksum32;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
@@ -36,7 +36,8 @@ fn frames(valid: &[Vec<u8>]) -> Samples<'_> {
 
 #[test]
 fn damaged_messages_and_their_frames() {
-    let valid: Vec<Vec<u8>> = one_of_each().iter().map(|(_, message)| framed(message).to_vec()).collect();
+    let valid: Vec<Vec<u8>> =
+        one_of_each().iter().chain(&one_of_each_op()).map(|(_, message)| framed(message).to_vec()).collect();
     frames(&valid).damage(|input| {
         let (mut reader, mut buf, mut is_read) = (FrameReader::new(), BytesMut::from(input), false);
         while let Ok(Some(frame)) = reader.next(&mut buf) {

@@ -7,5 +7,6 @@ mod damaged;
 mod frames;
 mod handshake;
 mod messages;
+mod operations;
 mod pubsub;
 mod resp;

@@ -1,11 +1,11 @@
 //! Messages survive the way through bytes, and nothing that a peer sends can do harm.
-use crate::common::{framed, golden, message, one_of_each, pieces};
+use crate::common::{framed, golden_names, message, one_of_each, pieces};
 use bytes::{Buf, Bytes, BytesMut};
 use gramme_core::limits::{EXPLAIN_LINES_MAX, FRAME_BYTES_MAX};
 use gramme_core::{Frontier, Key, NodeId, PartitionId};
 use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::{
-    Body, Compared, Digest, Failure, FrameReader, Generation, Kind, Message, Outgoing, PeerReply,
+    Body, Compared, Digest, Failure, FrameReader, Generation, Kind, Message, Op, Outgoing, PeerReply,
     PeerRequest, Put, Reason, WireError, peer,
 };
 use proptest::collection::vec;
@@ -24,7 +24,12 @@ fn about_nothing(body: Body) -> Message {
 fn messages_of_the_first_release_open_for_ever() {
     let messages = one_of_each();
     let current: Vec<_> = messages.iter().map(|(name, m)| (name.clone(), framed(m).to_vec())).collect();
-    for ((name, bytes), (_, message)) in golden("messages.txt", &current).into_iter().zip(&messages) {
+    // These have the tombstone flag on an addition or on single edits, which no node sends. They must only be readable.
+    let never_sent = ["forward_adds", "forward_adds_named", "forward_edits", "forward_expects_elements"];
+    for ((name, bytes), (_, message)) in golden_names("messages.txt", &current).into_iter().zip(&messages) {
+        if !never_sent.contains(&name.as_str()) {
+            assert_eq!(framed(message), bytes, "the bytes of {name} have changed");
+        }
         let frame = FrameReader::new().next(&mut BytesMut::from(&bytes[..])).unwrap().unwrap();
         assert_eq!(frame.kind, Kind::Message);
         assert_eq!(peer::decode(frame.body).unwrap(), *message, "{name}");
@@ -95,8 +100,8 @@ proptest! {
             Body::Request(PeerRequest::Survey { fence: 0, .. }) | Body::Request(PeerRequest::Freeze { fence: 0, .. }) => &[0],
             Body::Request(PeerRequest::Forward { put }) => match **put {
                 Put { expires_ms: Some(_), .. } => &[],
-                Put { adds: Some(_), .. } | Put { edits: Some(_), .. } => &[0],
-                Put { extends: Some(_), .. } => &[0; 3],
+                Put { op: Op::Add { .. } | Op::Edit { .. } | Op::Delete { collection: Some(_) }, .. } => &[0],
+                Put { op: Op::SetTtl { .. } | Op::Expire { .. }, .. } => &[0; 3],
                 _ => &[0; 11],
             },
             Body::Reply(PeerReply::Forward { result: Ok(done) }) if done.number.is_none() => &[0],

@@ -10,7 +10,6 @@ use crate::shard::state::{Open, Stage, What, Written};
 use crate::shard::{Node, local};
 use gramme_core::PartitionId;
 use gramme_core::limits::IN_FLIGHT_MAX;
-use gramme_core::record::Content;
 use gramme_wire::{Done, Failure, PeerRequest, Put};
 
 /// Coordinates a put. `None` if it must take the general way from its start; then nothing was written.
@@ -46,11 +45,9 @@ fn begin_put<'n>(
     now: Mono,
     deadline: Mono,
 ) -> Option<Client<'n>> {
-    let needs_a_read =
-        put.retry || put.expect.is_some() || (put.context.is_none() && put.content == Content::Tombstone);
+    let needs_a_read = put.retry || put.reads_first() || (put.context.is_none() && put.op.is_delete());
     if needs_a_read
-        || put.adds.is_some()
-        || put.edits.is_some()
+        || put.needs_first_home()
         || put.explain
         || node.0.plain.len() >= IN_FLIGHT_MAX
         || has_a_whim(node)

@@ -8,7 +8,7 @@ use gramme_core::limits::EXPIRY_HELD_BACK_MS;
 use gramme_core::{Content, Context, Outcome, Record, RequestId, View};
 use gramme_node::Probe;
 use gramme_node::request::{Get, Request};
-use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
+use gramme_wire::{Body, Op, PeerReply, PeerRequest, Put, Reason};
 
 fn homes() -> (Story, Story) {
     (Story::at_home(), Story::at_second_home())
@@ -19,7 +19,7 @@ fn set(text: &'static str, request: u128) -> Put {
 }
 
 fn add(by: i64, request: u128) -> Put {
-    Put { adds: Some(by), ..set("", request) }
+    Put { op: Op::add(by), ..set("", request) }
 }
 
 fn fields(range: std::ops::Range<u32>, request: u128) -> Put {
@@ -34,8 +34,8 @@ fn persist(record: &Record, request: u128) -> Put {
     let last = shown.last_written().expect("a value");
     let value = last.live_value(0).cloned().unwrap_or_default();
     let context = Some(Context::of(record, None));
-    let put = Put::new(hash(), Content::Value(value), RequestId(request));
-    Put { context, extends: Some(last.stamp), ttl_ms: Some(0), ..put }
+    let put = Put::with_op(hash(), Op::SetTtl { stamp: last.stamp, value }, RequestId(request));
+    Put { context, ttl_ms: Some(0), ..put }
 }
 
 /// Has a home coordinate a write that only the other homes in `nodes` get. The rest answer reads with nothing.
@@ -91,7 +91,7 @@ fn a_delete_at_a_home_that_missed_an_addition_replaces_the_addition() {
     coordinate(&[&first, &second], add(1, 1));
     coordinate(&[&first], add(99, 2));
     let context = Some(Context::of(&stored(&first), None));
-    let pending = second.asks(write(Put { content: Content::Tombstone, context, ..set("", 3) }));
+    let pending = second.asks(write(Put { op: Op::Delete { collection: None }, context, ..set("", 3) }));
     // The first home answers reads, but adds once more before it gets the tombstone.
     while pending.is_open() {
         for said in second.heard() {

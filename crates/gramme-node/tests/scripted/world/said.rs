@@ -72,7 +72,7 @@ pub fn put(name: &str, value: &'static str, request: u128) -> Put {
 }
 
 pub fn delete(name: &str, request: u128) -> Put {
-    Put { content: Content::Tombstone, ..put(name, "", request) }
+    Put::new(key(name), Content::Tombstone, RequestId(request))
 }
 
 pub fn write(put: Put) -> Request {

@@ -11,13 +11,11 @@ use crate::keys;
 use crate::service::Service;
 use axum::body::Body;
 use axum::http::{HeaderMap, Response};
-use bytes::Bytes;
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{self, Kind, elements_of, entries};
 use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, REQUEST_MS_MAX};
-use gramme_core::record::Content;
 use gramme_core::{Record, Sibling};
-use gramme_wire::Put;
+use gramme_wire::Op;
 use serde::Serialize;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -85,15 +83,15 @@ pub(super) async fn put(
         false => decode(),
     };
     let value = value.map_err(Problem::bad_request)?;
-    let (bytes, edits) = match value.data {
-        Data::String(bytes) => (bytes, None),
+    let op = match value.data {
+        Data::String(bytes) => Op::Set(bytes),
         Data::Collection(edits) => {
             check_takes_collections(service, write.key.bucket()).await?;
-            (Bytes::new(), Some(edits))
+            Op::edit(edits)
         }
     };
-    let put = write.put(Content::Value(bytes), value.content_type, value.meta, None, write.context.clone());
-    let put = keys::expiring_at(service, Put { edits, ..put }, value.expires_ms);
+    let put = write.put(op, value.content_type, value.meta, None, write.context.clone());
+    let put = keys::expiring_at(service, put, value.expires_ms);
     write.consistency.timeout_ms = write.consistency.timeout_ms.max((2 * put.work_ms()).min(REQUEST_MS_MAX));
     answer(service, &write, put).await
 }

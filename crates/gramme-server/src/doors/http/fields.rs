@@ -12,8 +12,7 @@ use axum::http::Response;
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{Edit, Edits, Kind, To};
-use gramme_core::record::Content;
-use gramme_wire::Put;
+use gramme_wire::Op;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,9 +38,8 @@ pub(super) async fn patch(
     }
     keys::needs_numbers(&service).await?;
     let ttl_ms = input::ttl_ms(&parts.headers)?;
-    let put = write.put(Content::Value(Bytes::new()), Bytes::new(), Vec::new(), ttl_ms, None);
-    let edits = Some(Edits { kind: Kind::Hash, clears: false, list });
-    answer(&service, &write, Put { edits, ..put }).await
+    let op = Op::edit(Edits { kind: Kind::Hash, clears: false, list });
+    answer(&service, &write, write.put(op, Bytes::new(), Vec::new(), ttl_ms, None)).await
 }
 
 /// A number keeps its text, since a float would round it.

@@ -21,10 +21,9 @@ use gramme_core::bucket::{Level, Mode};
 use gramme_core::collection::elements_of;
 use gramme_core::counter;
 use gramme_core::limits::CONDITION_LOOKS_MAX;
-use gramme_core::record::Content;
 use gramme_core::{Context, Key, RequestId, View};
 use gramme_node::request::{self, Got};
-use gramme_wire::{Done, Failure, Put, Reason};
+use gramme_wire::{Done, Failure, Op, Put, Reason};
 use std::sync::Arc;
 
 /// Answers `GET` and `HEAD`.
@@ -76,7 +75,7 @@ pub(super) async fn put(
     let (value, _room) = input::value(&service, &parts.headers, body).await?;
     let context = write.context.clone();
     let warning = attributes::warning(&meta);
-    let put = write.put(Content::Value(value), content_type, meta, ttl_ms, context);
+    let put = write.put(Op::Set(value), content_type, meta, ttl_ms, context);
     let mut response = answer(&service, &write, put).await?;
     if let Some(warning) = warning {
         output::put(response.headers_mut(), "gramme-warning", &warning);
@@ -101,7 +100,7 @@ pub(super) async fn delete(
         }
         context = Some(got.context);
     }
-    let put = write.put(Content::Tombstone, Bytes::new(), Vec::new(), None, context);
+    let put = write.put(Op::Delete { collection: None }, Bytes::new(), Vec::new(), None, context);
     answer(&service, &write, put).await
 }
 
@@ -131,8 +130,9 @@ pub(super) async fn add(
     }
     keys::needs_numbers(&service).await?;
     let ttl_ms = input::ttl_ms(&parts.headers)?;
-    let put = write.put(Content::Value(Bytes::new()), Bytes::new(), Vec::new(), ttl_ms, None);
-    let put = Put { adds: Some(by), is_named: parts.headers.contains_key("idempotency-key"), ..put };
+    let named = parts.headers.contains_key("idempotency-key");
+    let op = Op::Add { by, named, sets_ttl: false, expected_sum: None };
+    let put = write.put(op, Bytes::new(), Vec::new(), ttl_ms, None);
     answer(&service, &write, put).await
 }
 
@@ -172,7 +172,7 @@ impl Write {
 
     pub(super) fn put(
         &self,
-        content: Content,
+        op: Op,
         content_type: Bytes,
         meta: Vec<(Bytes, Bytes)>,
         ttl_ms: Option<u64>,
@@ -189,7 +189,7 @@ impl Write {
             buffered: self.buffered,
             expect: self.conditions.single(),
             explain: self.explain,
-            ..Put::new(self.key.clone(), content, self.request)
+            ..Put::with_op(self.key.clone(), op, self.request)
         }
     }
 }

@@ -29,7 +29,7 @@ use gramme_core::record::Content;
 use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, ring};
 use gramme_node::request::{self, Call, Get, Listed, Restore};
 use gramme_wire::Reason;
-use gramme_wire::{Expect, Put};
+use gramme_wire::{Expect, Op, Put};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -264,9 +264,7 @@ fn is_same(one: &Sibling, other: &Sibling, end_ms: u64) -> bool {
 fn put_of(service: &Service, key: &Key, sibling: &Sibling, run: RequestId) -> Put {
     let request = request_of(sibling.dot, run);
     let put = match collection::whole(sibling) {
-        Some(edits) => {
-            Put { edits: Some(edits), ..Put::new(key.clone(), Content::Value(Bytes::new()), request) }
-        }
+        Some(edits) => Put::with_op(key.clone(), Op::edit(edits), request),
         None => Put {
             content_type: sibling.content_type.clone(),
             meta: sibling.meta.clone(),

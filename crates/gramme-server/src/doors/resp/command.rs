@@ -174,11 +174,12 @@ async fn run_alone(
 /// Lets the first home of a key add to it.
 async fn add(client: &KeyClient<'_>, key: &Key, by: i64) -> Result<Reply, Box<Failure>> {
     needs_numbers(&client.shard.service).await?;
-    let put = Put { adds: Some(by), ..client.put(key, Content::Value(Bytes::new())) };
+    let put = Put { op: gramme_wire::Op::add(by), ..client.put(key, Content::Value(Bytes::new())) };
     match client.write_as(put, REQUEST_MS).await {
         Ok(done) => Ok(Reply::Integer(done.number.unwrap_or_default())),
         Err(failure) => match failure.reason {
-            Reason::Invalid(why) if why.starts_with("WRONGTYPE") => Ok(Reply::Error(why)),
+            Reason::WrongType => Ok(Reply::Error(gramme_commands::WRONG_TYPE.into())),
+            Reason::NoSum(no_sum) => Ok(Reply::err(no_sum)),
             Reason::Invalid(why) => Ok(Reply::err(why)),
             _ => Err(failure),
         },

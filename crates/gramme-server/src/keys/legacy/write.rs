@@ -5,12 +5,12 @@ use crate::keys::{current, unchanged};
 use bytes::Bytes;
 use gramme_commands::{Change, Expires, Expiry, Over};
 use gramme_core::bucket::Mode;
-use gramme_core::collection::{Edits, Expected, elements_of};
+use gramme_core::collection::{Expected, Kind, elements_of};
 use gramme_core::limits::{LOOKS_MAX, REQUEST_MS, REQUEST_MS_MAX, SPENT_MAX, THAW_MS, elements_ms};
 use gramme_core::record::Content;
-use gramme_core::{Key, Outcome, RequestId, collection};
+use gramme_core::{Key, Outcome, RequestId, collection, counter};
 use gramme_node::request::Got;
-use gramme_wire::{Done, Expect, Failure, Put, Reason};
+use gramme_wire::{Done, Expect, Failure, Op, Put, Reason};
 use std::time::Duration;
 
 impl Work<'_, '_> {
@@ -79,10 +79,6 @@ impl Work<'_, '_> {
         };
         // Another run of the commands may have written the number already. Then this write replaces it.
         let sum = sum.filter(|_| !self.written.contains_key(key));
-        let extends = match over {
-            Over::Same(stamp) => Some(*stamp),
-            _ => sum.filter(|sum| sum.expires).map(|_| sibling.stamp),
-        };
         let found = self.found.get(key);
         let (context, expect) = match (self.written.get(key), over) {
             (Some((_, seen)), _) => (Some(seen.clone()), None),
@@ -108,19 +104,30 @@ impl Work<'_, '_> {
             (None, _) => collection::whole(sibling).map(|whole| (whole, false)),
         });
         if let Some((edits, expires)) = edits {
-            let extends = expires.then_some(sibling.stamp);
             // The coordinator may have missed writes that the commands have seen. It fetches them first.
             let context =
                 context.or_else(|| found.filter(|_| expect.is_none()).map(|got| got.context.clone()));
             let put = self.client.put_until(key, Content::Value(Bytes::new()), expiry);
-            return Put { context, expect, extends, edits: Some(edits), ..put };
+            return Put { context, expect, op: Op::Edit { edits, sets_ttl: expires }, ..put };
         }
         // A collection of which only the time to live changes sends no elements.
         let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
+        let op = match (&sibling.content, sum, over) {
+            (Content::Tombstone, ..) => match (found.and_then(collection_kind), over) {
+                (None, Over::Same(stamp)) => Op::Expire { stamp: *stamp },
+                (collection, _) => Op::Delete { collection },
+            },
+            (_, Some(sum), _) => Op::Add {
+                by: sum.by,
+                named: false,
+                sets_ttl: sum.expires || matches!(over, Over::Same(_)),
+                expected_sum: counter::whole(&value),
+            },
+            (_, None, Over::Same(stamp)) => Op::SetTtl { stamp: *stamp, value: value.clone() },
+            (_, None, _) => Op::Set(value.clone()),
+        };
         let put = match (&sibling.content, over) {
-            (Content::Tombstone, _) => {
-                Put { edits: found.and_then(clearing), ..self.client.put(key, Content::Tombstone) }
-            }
+            (Content::Tombstone, _) => self.client.put(key, Content::Tombstone),
             // The time to live counts from the stamp, which stays.
             (_, Over::Same(_)) => {
                 Put { ttl_ms: Some(sibling.ttl_ms), ..self.client.put(key, Content::Value(value)) }
@@ -132,8 +139,7 @@ impl Work<'_, '_> {
             meta: sibling.meta.iter().filter(|(name, _)| !name.starts_with(b"\0")).cloned().collect(),
             context,
             expect,
-            extends,
-            adds: sum.map(|sum| sum.by),
+            op,
             ..put
         }
     }
@@ -141,15 +147,14 @@ impl Work<'_, '_> {
 
 /// Returns how many milliseconds a write may take. Each of two coordinators has time for the elements that it stores and removes.
 fn time_for(put: &Put, found: Option<&Got>) -> u64 {
-    let replaces = put.edits.as_ref().is_none_or(|edits| edits.clears);
+    let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = found.filter(|_| replaces).into_iter().flat_map(|got| got.record.large_collections());
     let removal_ms: u64 = replaced.map(|elements| elements_ms(elements.len(), 0)).sum();
     (REQUEST_MS + 2 * (put.work_ms() + removal_ms)).min(REQUEST_MS_MAX)
 }
 
-/// Returns the edits with which a delete goes if the key holds a collection. Then its first home coordinates the delete, as it does
+/// Returns the kind of collection that a key holds, for its delete. Then its first home coordinates the delete, as it does
 /// all other changes, and has all elements that the commands have seen.
-fn clearing(got: &Got) -> Option<Edits> {
-    let kind = current(got).kind().filter(|_| got.mode == Mode::Lww)?;
-    Some(Edits { kind, clears: true, list: Vec::new() })
+fn collection_kind(got: &Got) -> Option<Kind> {
+    current(got).kind().filter(|_| got.mode == Mode::Lww)
 }

@@ -10,15 +10,15 @@ use gramme_core::collection::{Edit, Edits, Kind, To};
 use gramme_core::gossip::{self, Line, Name, PARTS};
 use gramme_core::limits::STAGED_KEY_BYTES_MAX;
 use gramme_core::paxos::{Decree, Says};
-use gramme_core::record::{Content, Spent};
+use gramme_core::record::Spent;
 use gramme_core::seen::SeenRow;
 use gramme_core::{
     Clock, Context, Dot, Frontier, Incarnation, Interval, Key, LayoutHash, NodeId, Outcome, PartitionId,
     RequestId, Seen, Stamp,
 };
 use gramme_wire::{
-    Acks, Body, Compared, Difference, Digest, Done, Entry, Expect, Failure, Generation, Message, PeerReply,
-    PeerRequest, PullOf, PullPage, Pulled, Put, Reason, Reconcile, Remembered, Told, TreeRoot,
+    Acks, Body, Compared, Difference, Digest, Done, Entry, Expect, Failure, Generation, Message, Op,
+    PeerReply, PeerRequest, PullOf, PullPage, Pulled, Put, Reason, Reconcile, Remembered, Told, TreeRoot,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -245,10 +245,31 @@ fn closed() -> impl Strategy<Value = Closed> {
     })
 }
 
+fn op() -> impl Strategy<Value = Op> {
+    let stamp = || (1..u64::MAX).prop_map(Stamp);
+    let to = prop_oneof![Just(To::Gone), short().prop_map(To::Value), any::<i64>().prop_map(To::Sum)];
+    let list = vec((short(), to).prop_map(|(name, to)| Edit { name, to }), 0..3);
+    prop_oneof![
+        value().prop_map(Op::Set),
+        option::of(Just(Kind::List)).prop_map(|collection| Op::Delete { collection }),
+        (stamp(), value()).prop_map(|(stamp, value)| Op::SetTtl { stamp, value }),
+        stamp().prop_map(|stamp| Op::Expire { stamp }),
+        any::<(i64, bool, bool, Option<i64>)>().prop_map(|(by, named, sets_ttl, expected_sum)| Op::Add {
+            by,
+            named,
+            sets_ttl,
+            expected_sum
+        }),
+        (list, any::<bool>(), any::<bool>()).prop_map(|(list, clears, sets_ttl)| Op::Edit {
+            edits: Edits { kind: Kind::Set, clears, list },
+            sets_ttl
+        }),
+    ]
+}
+
 fn put() -> impl Strategy<Value = Put> {
-    let content = prop_oneof![Just(Content::Tombstone), value().prop_map(Content::Value)];
     (
-        (key(), content, short(), vec((short(), short()), 0..4), option::of(any::<u64>())),
+        (key(), op(), short(), vec((short(), short()), 0..4), option::of(any::<u64>())),
         (
             option::of(context()),
             option::of(level()),
@@ -259,9 +280,9 @@ fn put() -> impl Strategy<Value = Put> {
         ),
     )
         .prop_map(
-            |((key, content, content_type, meta, ttl_ms), (context, w, pw, request, retry, explain))| Put {
+            |((key, op, content_type, meta, ttl_ms), (context, w, pw, request, retry, explain))| Put {
                 key,
-                content,
+                op,
                 content_type,
                 meta,
                 ttl_ms,
@@ -273,14 +294,6 @@ fn put() -> impl Strategy<Value = Put> {
                 retry,
                 buffered: explain.then_some(retry),
                 expect: retry.then_some(if explain { Expect::Absent } else { Expect::Tag(u64::from(pw)) }),
-                extends: explain.then_some(Stamp(u64::from(pw) + 1)),
-                adds: (retry && explain).then_some(-i64::from(pw)),
-                is_named: retry && explain && pw > 1,
-                edits: (!retry && explain && pw > 1).then(|| Edits {
-                    kind: Kind::Set,
-                    clears: pw > 2,
-                    list: vec![Edit { name: Bytes::from_static(b"pen"), to: To::Sum(-i64::from(pw)) }],
-                }),
                 explain,
             },
         )
@@ -314,6 +327,7 @@ fn failure() -> impl Strategy<Value = Failure> {
         ".{0,30}".prop_map(Reason::Disk),
         ".{0,30}".prop_map(Reason::OutOfMemory),
         ".{0,30}".prop_map(Reason::Invalid),
+        Just(Reason::WrongType),
         Just(Reason::Unsuitable),
         Just(Reason::HintsFull),
         Just(Reason::Void),

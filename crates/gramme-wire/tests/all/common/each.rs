@@ -9,15 +9,15 @@ use gramme_core::collection::{Edit, Edits, Expected, Kind, To};
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
 use gramme_core::gossip::{self, Line, Name, NodeFact, PARTS};
 use gramme_core::paxos::{Accepted, Ballot, Decree, Proposal, Reply, Request, Says, Settled};
-use gramme_core::record::{Content, Spent};
+use gramme_core::record::Spent;
 use gramme_core::seen::SeenRow;
 use gramme_core::{
     Clock, Context, Dot, Frontier, Incarnation, Interval, Key, LayoutHash, NodeId, Outcome, PartitionId,
     RequestId, Seen, Stamp,
 };
 use gramme_wire::{
-    Acks, Body, Compared, Difference, Digest, Done, Entry, Expect, Failure, Generation, Message, PeerReply,
-    PeerRequest, PullOf, PullPage, Pulled, Put, Reason, Reconcile, Remembered, Told, TreeRoot,
+    Acks, Body, Compared, Difference, Digest, Done, Entry, Expect, Failure, Generation, Message, Op,
+    PeerReply, PeerRequest, PullOf, PullPage, Pulled, Put, Reason, Reconcile, Remembered, Told, TreeRoot,
 };
 
 /// One message of every variant, with every optional part present and absent: the golden files.
@@ -41,7 +41,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
     };
     let put = Put {
         key: key.clone(),
-        content: Content::Value(Bytes::from_static(b"apples")),
+        op: Op::Set(Bytes::from_static(b"apples")),
         content_type: Bytes::from_static(b"text/plain"),
         meta: vec![(Bytes::from_static(b"colour"), Bytes::from_static(b"red"))],
         ttl_ms: Some(60_000),
@@ -52,15 +52,11 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         request: RequestId(0x0123_4567_89ab_cdef_0011_2233_4455_6677),
         retry: true,
         buffered: Some(true),
-        adds: None,
-        is_named: false,
-        edits: None,
         expect: Some(Expect::Tag(0x7a6)),
-        extends: None,
         explain: true,
     };
     let bare_put = Put {
-        content: Content::Tombstone,
+        op: Op::Delete { collection: None },
         content_type: Bytes::new(),
         meta: Vec::new(),
         ttl_ms: None,
@@ -73,7 +69,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         explain: false,
         ..put.clone()
     };
-    let extension = Put { extends: Some(Stamp(0x0123_4567_89ab_cdef)), ..bare_put.clone() };
+    let extension = Put { op: Op::Expire { stamp: Stamp(0x0123_4567_89ab_cdef) }, ..bare_put.clone() };
     let done = Done {
         dot: Dot::new(Incarnation(0xa1), 8),
         context: Context { preferred: None, ..context },
@@ -84,14 +80,9 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         explain: vec!["0 ms asked 1, 2, 3".to_owned(), "2 ms 2 answered".to_owned()],
         number: None,
     };
-    let value = |text: &'static str| Bytes::from_static(text.as_bytes());
-    let list = vec![
-        Edit { name: value("name"), to: To::Value(value("ann")) },
-        Edit { name: value("city"), to: To::Gone },
-    ];
-    let edited = Put { edits: Some(Edits { kind: Kind::Hash, clears: false, list }), ..bare_put.clone() };
+    let edited = Put { op: Op::Delete { collection: Some(Kind::Hash) }, ..bare_put.clone() };
     let timed = Put { ttl_ms: Some(5000), expires_ms: Some(2_000_000_000_000), ..bare_put.clone() };
-    let addition = Put { adds: Some(-3), ..bare_put.clone() };
+    let addition = Put { op: Op::add(-3), ..bare_put.clone() };
     let added = Done { number: Some(39), ..done.clone() };
     let failure = |reason| {
         Box::new(Failure {
@@ -475,7 +466,12 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         ("forward_added", Body::Reply(PeerReply::Forward { result: Ok(Box::new(added)) })),
         (
             "forward_adds_named",
-            Body::Request(PeerRequest::Forward { put: Box::new(Put { is_named: true, ..addition }) }),
+            Body::Request(PeerRequest::Forward {
+                put: Box::new(Put {
+                    op: Op::Add { by: -3, named: true, sets_ttl: false, expected_sum: None },
+                    ..addition
+                }),
+            }),
         ),
         ("forward_edits", Body::Request(PeerRequest::Forward { put: Box::new(edited.clone()) })),
         ("unknown", Body::Reply(PeerReply::Unknown)),
@@ -526,19 +522,52 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
             }),
         ),
     ];
-    bodies
-        .into_iter()
-        .map(|(name, body)| {
-            let message = Message {
-                correlation: 0x0100_0000_0000_002a,
-                partition: PartitionId(0x1234),
-                remaining_us: 950_000,
-                sent_ns: 123_456_789_012,
-                body,
-            };
-            (name.to_owned(), message)
-        })
-        .collect()
+    bodies.into_iter().map(named_message).collect()
+}
+
+/// Returns a forwarded put for each form of each operation.
+pub(crate) fn one_of_each_op() -> Vec<(String, Message)> {
+    let stamp = Stamp(0x0123_4567_89ab_cdef);
+    let list = vec![
+        Edit { name: "name".into(), to: To::Value("ann".into()) },
+        Edit { name: "city".into(), to: To::Gone },
+    ];
+    let edits = Edits { kind: Kind::Hash, clears: false, list };
+    let sum = Edit { name: "visits".into(), to: To::Sum(-3) };
+    let put = |op| Put::with_op(Key::new("carts", b"alice").unwrap(), op, RequestId(7));
+    let until = |op| Put { ttl_ms: Some(5000), expires_ms: Some(2_000_000_000_000), ..put(op) };
+    let expect = Some(Expect::Elements(Expected { checksum: 7, index: Some(-1) }));
+    let puts = [
+        ("set", put(Op::Set("apples".into()))),
+        ("set_until", until(Op::Set("apples".into()))),
+        ("delete", put(Op::Delete { collection: None })),
+        ("delete_collection", put(Op::Delete { collection: Some(Kind::Hash) })),
+        ("set_ttl", put(Op::SetTtl { stamp, value: "apples".into() })),
+        ("set_ttl_until", until(Op::SetTtl { stamp, value: "apples".into() })),
+        ("expire", put(Op::Expire { stamp })),
+        ("add", put(Op::add(-3))),
+        ("add_named", put(Op::Add { by: -3, named: true, sets_ttl: false, expected_sum: None })),
+        ("add_until", until(Op::Add { by: -3, named: false, sets_ttl: true, expected_sum: Some(39) })),
+        ("edit", put(Op::edit(edits.clone()))),
+        ("edit_if_unchanged", Put { expect, ..put(Op::edit(edits.clone())) }),
+        (
+            "edit_until",
+            until(Op::Edit { edits: Edits { clears: true, list: vec![sum], ..edits }, sets_ttl: true }),
+        ),
+    ];
+    let forward = |(name, put)| (name, Body::Request(PeerRequest::Forward { put: Box::new(put) }));
+    puts.into_iter().map(forward).map(named_message).collect()
+}
+
+fn named_message((name, body): (&str, Body)) -> (String, Message) {
+    let message = Message {
+        correlation: 0x0100_0000_0000_002a,
+        partition: PartitionId(0x1234),
+        remaining_us: 950_000,
+        sent_ns: 123_456_789_012,
+        body,
+    };
+    (name.to_owned(), message)
 }
 
 fn user() -> User {

@@ -6,7 +6,7 @@ mod each;
 mod golden;
 
 pub(crate) use any::message;
-pub(crate) use each::one_of_each;
+pub(crate) use each::{one_of_each, one_of_each_op};
 pub(crate) use golden::{golden, golden_names};
 
 use bytes::BytesMut;
