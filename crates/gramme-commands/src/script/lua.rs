@@ -1,12 +1,16 @@
 //! Runs the text of a script in Lua 5.1.
 //!
-//! Each thread keeps one Lua state, since a new one costs more than most scripts. `library.lua` bounds the standard library, and
-//! `prelude.lua` gives each script fresh tables. A state in which a script was aborted is thrown away.
+//! Each thread keeps one Lua state, since a new one costs more than most scripts, and in it the scripts that it has compiled.
+//! `library.lua` bounds the standard library, and `prelude.lua` gives each run tables of its own. A state in which a script was aborted is
+//! thrown away.
+
+mod compiled;
 
 use super::convert::Conversion;
 use super::watchdog::{self, Abort, Timer};
 use crate::REDIS_VERSION;
 use bytes::Bytes;
+use compiled::CompiledScripts;
 use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_wire::resp::Reply;
 use mlua::{Function, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value};
@@ -17,6 +21,8 @@ thread_local! {
     static IDLE: RefCell<Option<Engine>> = const { RefCell::new(None) };
     /// The state of `math.random`.
     static RANDOM: Cell<u64> = const { Cell::new(0) };
+    /// Whether the script has overflowed the call stack. Lua then allows the next script a different depth.
+    static HAS_OVERFLOWED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// One invocation of a script.
@@ -33,7 +39,9 @@ pub(super) type Call<'c> = &'c mut dyn FnMut(&[Bytes]) -> Result<Reply, Abort>;
 
 struct Engine {
     lua: Lua,
+    compile: Function,
     run: Function,
+    compiled: CompiledScripts,
 }
 
 /// Returns the SHA-1 of a text in hexadecimal digits, by which clients name scripts.
@@ -53,10 +61,14 @@ pub(super) fn run(script: &Script, seed: u64, timer: Timer, call: Call<'_>) -> R
         return Err(Abort::Unsupported("Gramme does not support a first line with #!: remove it".into()));
     }
     let idle = IDLE.take().map_or_else(Engine::new, Ok);
-    let engine = idle.map_err(|why| Abort::Unsupported(format!("this node cannot run scripts: {why}")))?;
+    let mut engine =
+        idle.map_err(|why| Abort::Unsupported(format!("this node cannot run scripts: {why}")))?;
+    let heap_bytes = engine.lua.used_memory();
+    HAS_OVERFLOWED.set(false);
     let result = engine.run(script, seed, timer, call);
     let reply = watchdog::finish().map_or_else(|| result.map_err(|why| abort_for(&why)), Err)?;
-    if engine.lua.used_memory() < GARBAGE_MAX || engine.lua.gc_collect().is_ok() {
+    let has_grown = engine.lua.used_memory() > heap_bytes + GARBAGE_MAX;
+    if !HAS_OVERFLOWED.get() && (!has_grown || engine.lua.gc_collect().is_ok()) {
         IDLE.set(Some(engine));
     }
     Ok(reply)
@@ -74,16 +86,37 @@ impl Engine {
     fn new() -> mlua::Result<Engine> {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
-        watchdog::install(&lua)?;
         let host = host_functions(&lua)?;
         lua.load(include_str!("library.lua")).set_name("@gramme").call::<()>(&host)?;
-        let run = lua.load(include_str!("prelude.lua")).set_name("@gramme").call(host)?;
-        Ok(Engine { lua, run })
+        let (compile, run) = lua.load(include_str!("prelude.lua")).set_name("@gramme").call(host)?;
+        Ok(Engine { lua, compile, run, compiled: CompiledScripts::default() })
     }
 
-    fn run(&self, script: &Script, seed: u64, timer: Timer, call: Call<'_>) -> mlua::Result<Reply> {
+    /// Returns the function of a script, or the error reply if it does not compile.
+    fn function(&mut self, script: &Script) -> mlua::Result<Result<Function, Reply>> {
         let lua = &self.lua;
-        watchdog::start(lua, timer)?;
+        if let Some(function) = self.compiled.get(lua, script)? {
+            // As often as the compiler would, so that the simulator's time does not depend on the cache.
+            if script.text.len() > COMPILE_PIECE_BYTES {
+                script.text.chunks(COMPILE_PIECE_BYTES).try_for_each(|_| watchdog::check_time())?;
+            }
+            return Ok(Ok(function));
+        }
+        watchdog::watch_compiler(lua)?;
+        match self.compile.call(lua.create_string(&script.text)?)? {
+            Value::Function(function) => self.compiled.insert(lua, script, &function).map(|()| Ok(function)),
+            error => Conversion::new(lua).reply(error, 0).map(Err),
+        }
+    }
+
+    fn run(&mut self, script: &Script, seed: u64, timer: Timer, call: Call<'_>) -> mlua::Result<Reply> {
+        watchdog::start(timer);
+        let function = match self.function(script)? {
+            Ok(function) => function,
+            Err(reply) => return Ok(reply),
+        };
+        let lua = &self.lua;
+        watchdog::watch_script(lua)?;
         RANDOM.set(seed);
         let keys = Conversion::new(lua).strings(&script.keys)?;
         let arguments = Conversion::new(lua).strings(&script.arguments)?;
@@ -99,7 +132,7 @@ impl Engine {
                 let value = conversion.lua_value(reply)?;
                 watchdog::check(lua).map(|()| value)
             })?;
-            self.run.call::<Value>((lua.create_string(&script.text)?, &*script.name, keys, arguments, call))
+            self.run.call::<Value>((function, &*script.name, keys, arguments, call))
         })?;
         let reply = Conversion::new(lua).reply(returned, 0)?;
         watchdog::check(lua).map(|()| reply)
@@ -114,6 +147,13 @@ fn host_functions(lua: &Lua) -> mlua::Result<Table> {
     host.set("version", REDIS_VERSION)?;
     host.set("version_number", version_number)?;
     host.set("check", lua.create_function(|lua, ()| watchdog::check(lua))?)?;
+    host.set("check_time", lua.create_function(|_, ()| watchdog::check_time())?)?;
+    host.set("compile_piece_bytes", COMPILE_PIECE_BYTES)?;
+    let note_stack_overflow = |_: &Lua, ()| {
+        HAS_OVERFLOWED.set(true);
+        Ok(())
+    };
+    host.set("note_stack_overflow", lua.create_function(note_stack_overflow)?)?;
     host.set("abort", lua.create_function(|_, why| Err::<(), _>(Abort::Unsupported(why).raise()))?)?;
     host.set("out_of_memory", lua.create_function(|_, ()| Err::<(), _>(Abort::Memory.raise()))?)?;
     host.set("rep", lua.create_function(repeat)?)?;
@@ -155,7 +195,9 @@ fn random() -> f64 {
     ((state >> 17) % i32::MAX as u64) as f64 / f64::from(i32::MAX)
 }
 
-/// With more memory in use than this, the garbage of a script is collected before the next one.
+/// The compiler gets a longer text in pieces of this size.
+const COMPILE_PIECE_BYTES: usize = 4096;
+/// If a script leaves more garbage than this, it is collected before the next one.
 const GARBAGE_MAX: usize = 512 << 10;
 /// With this byte compiled code begins.
 const COMPILED: u8 = 0x1b;

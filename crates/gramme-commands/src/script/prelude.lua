@@ -1,10 +1,13 @@
--- Runs scripts. Each gets fresh tables, so that none can change what another one finds.
+-- Compiles and runs scripts.
+--
+-- Each run has its own globals and library tables, so that no script can change what another one finds. They are lazy
+-- copies: nearly empty tables that read through to shared ones, and are filled only if the script changes or inspects them.
 
 local host = ...
-local abort, check = host.abort, host.check
+local abort, check_time = host.abort, host.check_time
 local error, getmetatable, load, loadstring, pairs, pcall, xpcall = error, getmetatable, load, loadstring, pairs, pcall, xpcall
-local rawget, select, setfenv, setmetatable, tostring, type = rawget, select, setfenv, setmetatable, tostring, type
-local find, sub = host.find_pattern, string.sub
+local next, rawget, rawset, select, setfenv, setmetatable = next, rawget, rawset, select, setfenv, setmetatable
+local find, foreach, sub, tostring, type = host.find_pattern, table.foreach, string.sub, tostring, type
 
 -- The globals that scripts have in Redis or Valkey, and not here.
 local missing = {}
@@ -15,20 +18,14 @@ for _, name in pairs({
   missing[name] = true
 end
 
-local function copy(from)
-  local to = {}
-  for name, value in pairs(from) do
-    to[name] = value
-  end
-  return to
-end
-
 -- Raises an abort again, so that no script catches it. The errors of host functions are userdata.
 local function pass_abort_on(failure)
   if type(failure) == "userdata" then
     error(failure, 0)
   elseif failure == "not enough memory" then
     host.out_of_memory()
+  elseif type(failure) == "string" and sub(failure, -14) == "stack overflow" then
+    host.note_stack_overflow()
   end
 end
 
@@ -43,8 +40,7 @@ end
 
 local basics = {}
 for _, name in pairs({
-  "assert", "error", "ipairs", "next", "pairs", "rawequal", "rawget", "rawset", "select", "setmetatable", "tonumber",
-  "tostring", "type", "unpack", "_VERSION",
+  "assert", "error", "ipairs", "rawequal", "select", "tonumber", "tostring", "type", "unpack", "_VERSION",
 }) do
   basics[name] = _G[name]
 end
@@ -74,8 +70,75 @@ local guard = {
   end,
 }
 
+-- The metatables of lazy copies. Scripts never get hold of one, since it leads to the shared table.
+local is_lazy = {}
+
+-- Turns a lazy copy into a real one. Leaves any other value as it is.
+local function fill(value)
+  local metatable = getmetatable(value)
+  if is_lazy[metatable] then
+    local shared = metatable.__index
+    setmetatable(value, getmetatable(shared))
+    for name, field in next, shared do
+      rawset(value, name, field)
+    end
+  end
+end
+
+local function lazy_copy_of(shared)
+  local metatable = { __index = shared }
+  function metatable.__newindex(copy, name, value)
+    fill(copy)
+    if shared == basics and rawget(copy, name) == nil then
+      error("Attempt to modify a readonly table", 2)
+    end
+    copy[name] = value
+  end
+  is_lazy[metatable] = true
+  return metatable
+end
+
+-- Prepares the first argument of a function that bypasses metatables.
+local function fill_argument(name, value)
+  if type(value) ~= "table" then
+    error("bad argument #1 to '" .. name .. "' (table expected, got " .. type(value) .. ")", 3)
+  end
+  fill(value)
+end
+
+function basics.pairs(value)
+  fill_argument("pairs", value)
+  return next, value, nil
+end
+
+function basics.next(value, key)
+  fill_argument("next", value)
+  return next(value, key)
+end
+
+function basics.rawget(value, ...)
+  fill_argument("rawget", value)
+  return rawget(value, ...)
+end
+
+function basics.rawset(value, ...)
+  fill_argument("rawset", value)
+  return rawset(value, ...)
+end
+
+function basics.setmetatable(value, ...)
+  fill_argument("setmetatable", value)
+  return setmetatable(value, ...)
+end
+
+function table.foreach(value, callback)
+  fill_argument("foreach", value)
+  return foreach(value, callback)
+end
+
 -- All scripts share the metatables of strings and of the globals.
 basics.getmetatable = function(value)
+  fill(value)
   local metatable = getmetatable(value)
   if metatable == guard or type(value) == "string" then
     abort("Gramme does not support getmetatable of strings and of _G")
@@ -147,31 +210,50 @@ local function raising(call)
 end
 
 -- Compiling can take quadratic time, so the compiler gets a long text in pieces, with a look at the clock before each.
-local PIECE = 4096
-local function compile(text)
+local PIECE = host.compile_piece_bytes
+local function load_text(text)
   if #text <= PIECE then
     return loadstring(text, "@user_script")
   end
   local done = 0
   return load(function()
-    check()
+    if done < #text then
+      check_time()
+    end
     done = done + PIECE
     return sub(text, done - PIECE + 1, done)
   end, "@user_script")
 end
 
-return function(text, name, keys, arguments, call)
-  local script, why = compile(text)
+-- Returns the function of a script, or an error reply.
+local function compile(text)
+  local script, why = load_text(text)
   if not script then
     pass_abort_on(why)
     return { err = "ERR Error compiling script (new function): " .. why }
   end
-  local globals = copy(basics)
-  globals.string, globals.table, globals.math, globals.redis = copy(string), copy(table), copy(math), copy(redis)
-  globals.redis.call, globals.redis.pcall = raising(call), call
-  globals.KEYS, globals.ARGV, globals._G = keys, arguments, globals
-  setfenv(script, setmetatable(globals, guard))
+  return script
+end
+
+local lazy_globals = lazy_copy_of(setmetatable(basics, guard))
+local lazy_string, lazy_table = lazy_copy_of(string), lazy_copy_of(table)
+local lazy_math, lazy_redis = lazy_copy_of(math), lazy_copy_of(redis)
+-- The environment of a script between its runs, so that it keeps no data of the last one alive.
+local no_globals = {}
+
+local function run(script, name, keys, arguments, call)
+  local globals = {
+    string = setmetatable({}, lazy_string),
+    table = setmetatable({}, lazy_table),
+    math = setmetatable({}, lazy_math),
+    redis = setmetatable({ call = raising(call), pcall = call }, lazy_redis),
+    KEYS = keys,
+    ARGV = arguments,
+  }
+  globals._G = globals
+  setfenv(script, setmetatable(globals, lazy_globals))
   local is_done, answer = xpcall(script, locate)
+  setfenv(script, no_globals)
   if is_done then
     return answer
   end
@@ -185,3 +267,5 @@ return function(text, name, keys, arguments, call)
   end
   return { err = tostring(message) .. " script: " .. name .. ", on @user_script:" .. (at or "1") .. "." }
 end
+
+return compile, run

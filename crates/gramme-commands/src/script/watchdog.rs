@@ -1,6 +1,8 @@
 //! Aborts the script that runs on this thread: when its time is up, or when it needs something that only Gramme lacks.
 //!
 //! An abort is no Lua error. The script cannot catch it, and its writes are discarded.
+//!
+//! The simulator measures time in checks, so their number depends on the script and not on what ran before it.
 
 use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_wire::resp::Reply;
@@ -15,8 +17,8 @@ pub type Meter = fn(u64) -> Timer;
 
 thread_local! {
     static TIMER: RefCell<Option<Timer>> = const { RefCell::new(None) };
-    /// The instructions between two checks; 0 before the first script.
-    static INTERVAL: Cell<u32> = const { Cell::new(0) };
+    /// The size of the heap at the last check; `None` once the script is checked more often.
+    static HEAP_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
     static ABORT: RefCell<Option<Abort>> = const { RefCell::new(None) };
 }
 
@@ -55,18 +57,28 @@ impl Abort {
     }
 }
 
-/// Installs the watchdog in a new Lua state.
-pub(super) fn install(lua: &Lua) -> mlua::Result<()> {
-    lua.set_memory_limit(SCRIPT_MEMORY_BYTES_MAX)?;
-    INTERVAL.set(0);
-    Ok(())
-}
-
 /// Starts the clock of a script.
-pub(super) fn start(lua: &Lua, timer: Timer) -> mlua::Result<()> {
+pub(super) fn start(timer: Timer) {
     ABORT.set(None);
     TIMER.set(Some(timer));
+}
+
+/// Limits the memory of the compiler, which calls [`check_time`] itself.
+pub(super) fn watch_compiler(lua: &Lua) -> mlua::Result<()> {
+    lua.remove_global_hook();
+    limit_memory(lua)
+}
+
+/// Limits the memory of a script, and counts its instructions from 0.
+pub(super) fn watch_script(lua: &Lua) -> mlua::Result<()> {
+    limit_memory(lua)?;
+    HEAP_BYTES.set(Some(lua.used_memory()));
     check_every(lua, INSTRUCTIONS)
+}
+
+/// What the state holds already, such as other compiled scripts, does not count.
+fn limit_memory(lua: &Lua) -> mlua::Result<()> {
+    lua.set_memory_limit(lua.used_memory() + SCRIPT_MEMORY_BYTES_MAX).map(drop)
 }
 
 /// Returns why the script was aborted, if it was.
@@ -76,26 +88,32 @@ pub(super) fn finish() -> Option<Abort> {
 
 /// Fails if the script's time is up. Lua calls this between instructions; loops outside of Lua must call it themselves.
 pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
-    if TIMER.with_borrow_mut(|timer| timer.as_mut().is_some_and(|is_up| is_up())) {
-        return Err(Abort::Time.raise());
+    check_time()?;
+    let Some(before) = HEAP_BYTES.get() else { return Ok(()) };
+    let now = lua.used_memory();
+    if now > before + LARGE_ALLOCATION_BYTES {
+        HEAP_BYTES.set(None);
+        return check_every(lua, LARGE_ALLOCATION_INSTRUCTIONS);
     }
-    if lua.used_memory() > LARGE_HEAP_BYTES {
-        check_every(lua, LARGE_HEAP_INSTRUCTIONS)?;
-    }
+    HEAP_BYTES.set(Some(now));
     Ok(())
 }
 
+pub(super) fn check_time() -> mlua::Result<()> {
+    let is_up = TIMER.with_borrow_mut(|timer| timer.as_mut().is_some_and(|is_up| is_up()));
+    if is_up { Err(Abort::Time.raise()) } else { Ok(()) }
+}
+
 fn check_every(lua: &Lua, instructions: u32) -> mlua::Result<()> {
-    if INTERVAL.replace(instructions) == instructions {
-        return Ok(());
-    }
     let triggers = HookTriggers::new().every_nth_instruction(instructions);
-    lua.set_hook(triggers, |lua, _| check(lua).map(|()| VmState::Continue))
+    lua.set_global_hook(triggers, |lua, _| check(lua).map(|()| VmState::Continue))
 }
 
 /// The instructions between two checks.
 const INSTRUCTIONS: u32 = 100;
 /// One instruction that joins, compares or parses long strings takes milliseconds. So a script that may have such strings is checked
 /// more often.
-const LARGE_HEAP_INSTRUCTIONS: u32 = 10;
-const LARGE_HEAP_BYTES: usize = 1 << 20;
+const LARGE_ALLOCATION_INSTRUCTIONS: u32 = 10;
+/// A script may have such strings once the heap has grown by this much between two checks. The size of the heap would not do, since
+/// it includes the code and the garbage of other scripts.
+const LARGE_ALLOCATION_BYTES: usize = 256 << 10;

@@ -1,4 +1,5 @@
 use super::*;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// Runs a script whose commands all answer `reply`.
@@ -168,4 +169,171 @@ fn a_script_takes_more_elements_than_fit_on_the_lua_stack() {
     let list = Reply::Array(vec![text("x"); 9000]);
     let result = run_with("return redis.call('lrange', 'l', 0, -1)", 0, Duration::from_secs(60), &list);
     assert_eq!(result, Ok(list));
+}
+
+/// Describes all that a script can reach.
+const SURVEY: &str = "
+    local found = {('x'):upper(), tostring(getmetatable(math)), type(string.len), type(redis.call), #table, #KEYS}
+    for name, value in pairs(_G) do
+        found[#found + 1] = name .. type(value)
+        for field, inner in pairs(type(value) == 'table' and value or {}) do
+            found[#found + 1] = name .. '.' .. field .. type(inner)
+        end
+    end
+    table.sort(found, function(a, b) return tostring(a) < tostring(b) end)
+    return table.concat(found, ' ')";
+
+#[test]
+fn a_script_sees_its_own_changes_of_the_libraries_and_leaves_none_behind() {
+    let before = eval(SURVEY);
+    let has_all = |all: &str| ["math.floorfunction", "pairsfunction"].iter().all(|name| all.contains(name));
+    assert!(matches!(&before, Ok(Reply::Value(all)) if has_all(&String::from_utf8_lossy(all))), "{before:?}");
+    for script in [
+        "string.secret = 1 return string.secret == 1 and string.len('ab') == 2",
+        "string.upper = nil return string.upper == nil",
+        "rawset(string, 'len', nil) return string.len == nil",
+        "redis.call = 1 redis.secret = 2 return redis.call == 1 and redis.LOG_WARNING == 3",
+        "table.insert(table, 'secret') table.insert(KEYS, 'secret') return table[1] == 'secret'",
+        "setmetatable(math, {__index = {secret = 1}}) return math.secret + math.floor(1.5) == 2",
+        "rawset(_G, 'secret', 1) return secret == 1",
+        "setmetatable(_G, nil) secret = 1 return type(secret) == 'number'",
+        "unpack = unpack or table.unpack tostring = 1 return tostring == 1",
+        "return getmetatable(string) == nil and rawget(math, 'floor') ~= nil and next(table) ~= nil",
+        "return table.foreach(math, function(name) return name == 'floor' or nil end)",
+    ] {
+        // The second run finds the function compiled.
+        for _ in 0..2 {
+            assert_eq!(eval(script), Ok(Reply::Integer(1)), "{script}");
+            assert_eq!(eval(SURVEY), before, "after {script}");
+        }
+    }
+}
+
+#[test]
+fn mistakes_with_globals_and_tables_name_their_line() {
+    for (statement, message) in [
+        ("secret = 1", "Attempt to modify a readonly table"),
+        ("next(_G) secret = 1", "Attempt to modify a readonly table"),
+        ("local n = secret", "Script attempted to access nonexistent global variable 'secret'"),
+        ("for _ in pairs(nil) do end", "bad argument #1 to 'pairs' (table expected, got nil)"),
+        ("setmetatable({}, 1)", "bad argument #2 to 'setmetatable' (nil or table expected)"),
+    ] {
+        let result = eval(&format!("\n{statement}"));
+        let expected = format!("ERR user_script:2: {message} script: ");
+        assert!(matches!(&result, Ok(Reply::Error(why)) if why.starts_with(&expected)), "{result:?}");
+    }
+    assert!(matches!(eval("getmetatable(_G)"), Err(Abort::Unsupported(_))));
+}
+
+#[test]
+fn a_script_under_the_name_of_another_runs_its_own_text() {
+    for number in [1, 2, 1] {
+        let text = format!("return {number}").into();
+        let script = Script { name: "same".into(), text, keys: Vec::new(), arguments: Vec::new() };
+        assert_eq!(run(&script, 0, Box::new(|| false), &mut |_| Ok(Reply::Ok)), Ok(Reply::Integer(number)));
+    }
+}
+
+fn is_compiled(source: &str) -> bool {
+    let text = Bytes::copy_from_slice(source.as_bytes());
+    let script = Script { name: sha1(&text), text, keys: Vec::new(), arguments: Vec::new() };
+    IDLE.with_borrow(|idle| {
+        idle.as_ref().is_some_and(|engine| matches!(engine.compiled.get(&engine.lua, &script), Ok(Some(_))))
+    })
+}
+
+/// Runs scripts that each have a string constant of this length. Returns the first and the last one.
+fn run_many(count: usize, constant_bytes: usize) -> (String, String) {
+    let script = |n: usize| format!("local s = '{n}{}' return {n}", "x".repeat(constant_bytes));
+    (0..count).for_each(|n| assert_eq!(eval(&script(n)), Ok(Reply::Integer(n as i64))));
+    (script(0), script(count - 1))
+}
+
+#[test]
+fn the_newest_compiled_scripts_are_kept_within_limits() {
+    for (count, bytes) in [(compiled::SCRIPTS_MAX + 1, 0), (21, compiled::TEXT_BYTES_MAX / 20)] {
+        let (first, last) = run_many(count, bytes);
+        assert_eq!((is_compiled(&first), is_compiled(&last)), (false, true));
+        assert_eq!(eval(&first), Ok(Reply::Integer(0)));
+    }
+    let fifteen_mib = "local t = {} for i = 1, 150 do t[i] = string.rep('x', 102400 + i) end return #t";
+    assert_eq!(eval(fifteen_mib), Ok(Reply::Integer(150)), "compiled scripts take nothing of its memory");
+}
+
+/// Returns the result of a script, and how often it has asked its timer.
+fn count_checks(source: &str) -> (Result<Reply, Abort>, u32) {
+    let text = Bytes::copy_from_slice(source.as_bytes());
+    let script = Script { name: sha1(&text), text, keys: Vec::new(), arguments: Vec::new() };
+    let checks = Rc::new(Cell::new(0));
+    let counter = checks.clone();
+    let timer = Box::new(move || counter.replace(counter.get() + 1) >= 20_000);
+    (run(&script, 0, timer, &mut |_| Ok(Reply::Ok)), checks.get())
+}
+
+#[test]
+fn results_and_timer_checks_do_not_depend_on_earlier_scripts() {
+    let scripts = [
+        "return redis.call('ping')".to_owned(),
+        "local n = 0 for i = 1, 777 do n = n + i end return n".to_owned(),
+        format!("{} return 1", "redis.call('ping') ".repeat(1000)),
+        format!("{} return return", "redis.call('ping') ".repeat(1000)),
+        "for i = 1, 30000 do local garbage = {i, i .. 'x'} end".to_owned(),
+        "local s = string.rep('x', 2e6) for i = 1, 1000 do end return #s".to_owned(),
+        "local n = 0 local function f() n = n + 1 return 1 + f() end pcall(f) return n".to_owned(),
+        "while true do end".to_owned(),
+    ];
+    let in_new_state = |script: &String| {
+        IDLE.set(None);
+        count_checks(script)
+    };
+    let expected: Vec<_> = scripts.iter().map(in_new_state).collect();
+    for (script, expected) in scripts.iter().zip(expected) {
+        run_many(15, 100_000);
+        scripts[..6].iter().for_each(|other| drop(count_checks(other)));
+        for _ in 0..3 {
+            assert_eq!(count_checks(script), expected, "{:.60}", script);
+        }
+    }
+}
+
+#[test]
+fn a_script_with_long_strings_is_checked_more_often() {
+    let checks = |doublings| {
+        count_checks(&format!("local s = 'x' for i = 1, {doublings} do s = s .. s end for i = 1, 1e4 do end"))
+            .1
+    };
+    assert!(checks(20) > 5 * checks(10));
+}
+
+/// Prints what a run costs, without the commands that it calls:
+/// `cargo test --release -p gramme-commands cost_of_a_run -- --ignored --nocapture`.
+#[test]
+#[ignore = "a measurement, for a release build"]
+fn cost_of_a_run() {
+    let unlock =
+        "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
+    let helpers =
+        "do local function f(a, b) if a > b then return {a, b} end return a .. b end end\n".repeat(200);
+    for (what, source) in [
+        ("return 1", "return 1".to_owned()),
+        ("unlock", unlock.to_owned()),
+        ("unlock after 16 KB of functions", helpers + unlock),
+        ("10,000 additions", "local n = 0 for i = 1, 1e4 do n = n + i end return n".to_owned()),
+    ] {
+        let (name, keys, arguments) = (sha1(source.as_bytes()), vec!["lock".into()], vec!["token".into()]);
+        let script = Script { name, text: source.into(), keys, arguments };
+        let batch = |_| {
+            let began = Instant::now();
+            for _ in 0..200 {
+                let end = Instant::now() + Duration::from_secs(60);
+                let timer = Box::new(move || Instant::now() >= end);
+                let reply = run(&script, 0, timer, &mut |_| Ok(text("token")));
+                assert!(matches!(reply, Ok(Reply::Integer(_) | Reply::Value(_))), "{reply:?}");
+            }
+            began.elapsed() / 200
+        };
+        let mut times: Vec<Duration> = (0..21).map(batch).collect();
+        times.sort();
+        println!("{what}: fastest batch {:?}, median {:?}", times[0], times[10]);
+    }
 }
