@@ -40,6 +40,8 @@ struct Held {
     shown: Clock,
     /// The writes that were live in the last answer.
     live: Vec<RequestId>,
+    /// The key's tag, if the last answer was that of a read.
+    tag: Option<u64>,
 }
 
 /// The options of a write; by default it is a delete.
@@ -131,7 +133,8 @@ impl Client {
         let coordinator = answered.zip(life).map(|(host, life)| (node_id(host), life, shard));
         let before = if let Some(got) = &found {
             let live = got.record.siblings().iter().map(|s| s.request).collect();
-            let held = Held { context: got.context.clone(), shown: got.record.clock.clone(), live };
+            let tag = Some(got.record.tag());
+            let held = Held { context: got.context.clone(), shown: got.record.clock.clone(), live, tag };
             self.held.insert(key, held)
         } else {
             self.held.get(&key).cloned()
@@ -172,6 +175,9 @@ impl Client {
                 Expected::Anything => None,
                 Expected::Absent => Some(Expect::Absent),
                 Expected::Present => Some(Expect::Present),
+                Expected::Tag => {
+                    Some(Expect::Tag(held.as_ref().and_then(|held| held.tag).unwrap_or(UNUSED_TAG)))
+                }
             },
             ..Put::new(self.keys[key].clone(), content, request)
         };
@@ -181,6 +187,8 @@ impl Client {
         if how.expect != Expected::Anything {
             let refused = self.history.borrow().puts[at].was_unexpected();
             let what = match (&done, refused) {
+                (Some(_), _) if expect == Expected::Tag => "tag matched",
+                (None, true) if expect == Expected::Tag => "tag differed",
                 (Some(_), _) => "condition held",
                 (None, true) => "condition refused",
                 (None, false) => "condition unknown",
@@ -199,7 +207,8 @@ impl Client {
                 shown.join(&done.context.clock);
             }
             shown.add_dot(done.dot);
-            self.held.insert(key, Held { context: done.context.clone(), shown, live: vec![request] });
+            self.held
+                .insert(key, Held { context: done.context.clone(), shown, live: vec![request], tag: None });
         }
         self.history.borrow_mut().puts[at].returned = Some(returned);
     }
@@ -212,6 +221,7 @@ impl Client {
             request: put.request,
             key: put.key.clone(),
             content: put.op.content(),
+            expect: put.expect,
             sent: put.context.as_ref().map(|context| context.clock.clone()),
             shown: held.map(|held| held.shown.clone()).unwrap_or_default(),
             // Without a context, a write to an `lww` bucket, a delete or a conditional write replaces what its
@@ -403,5 +413,7 @@ pub(crate) fn level(count: u8) -> Option<Level> {
     Some(count).filter(|&count| count > 0).map(Level::Count)
 }
 
+/// A tag that no key ever has.
+pub(crate) const UNUSED_TAG: u64 = 1;
 const ATTEMPTS_MAX: usize = 2;
 const PAGES_MAX: usize = 20;

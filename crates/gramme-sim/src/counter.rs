@@ -1,5 +1,6 @@
 //! Clients that add to one counter at any node, and change its time to live as the Redis door does for EXPIRE and PERSIST. Each
-//! addition is another power of 4, so that the sum shows how often it counts.
+//! addition is another power of 4, so that the sum shows how often it counts. In some runs half of the additions are named, and
+//! sent twice.
 
 use crate::client::{level, response_to};
 use crate::cluster::Cluster;
@@ -60,13 +61,29 @@ impl CounterClient {
             return;
         }
         let (by, invoked) = (1 << (2 * at), self.cluster.world().now());
-        self.history.borrow_mut().additions.push(Addition { by, outcome: Outcome::MaybeApplied, invoked });
-        let put = self.put(Op::add(by));
-        let outcome = match self.send(Request::Put(Box::new(put))).await {
-            Some(Response::Done(_)) => Outcome::Applied,
-            Some(Response::Failed(failure)) => failure.outcome,
-            _ => Outcome::MaybeApplied,
-        };
+        let named = self.knobs.counter_named && self.rng.chance(500);
+        let attempts = if named { 2 } else { 1 };
+        self.history.borrow_mut().additions.push(Addition {
+            by,
+            outcome: Outcome::MaybeApplied,
+            attempts,
+            invoked,
+        });
+        let mut put = self.put(Op::Add { by, named, sets_ttl: false, expected_sum: None });
+        let mut outcome = Outcome::NotApplied;
+        // The second attempt also follows a success, as if the reply had been lost.
+        for _ in 0..attempts {
+            let result = match self.send(Request::Put(Box::new(put.clone()))).await {
+                Some(Response::Done(_)) => Outcome::Applied,
+                Some(Response::Failed(failure)) => failure.outcome,
+                _ => Outcome::MaybeApplied,
+            };
+            if (outcome, result) == (Outcome::Applied, Outcome::Applied) {
+                self.cluster.world().log.borrow_mut().count("addition repeated");
+            }
+            outcome = outcome.max(result);
+            put.retry = outcome != Outcome::NotApplied;
+        }
         self.history.borrow_mut().additions[at].outcome = outcome;
     }
 

@@ -16,9 +16,11 @@ use crate::history::{History, PutOp};
 use crate::knobs::{HOUR_MS, Healer};
 use crate::last_reads::Asker;
 use crate::nemesis::Fault;
+use crate::queue::{QueueClient, queue_key};
 use crate::rng::Rng;
 use crate::run::Plan;
 use crate::timer::Sleep;
+use crate::watcher::Watcher;
 use crate::workload::{self, LWW, OWN};
 use crate::world::{World, host_of, node_id};
 use bytes::Bytes;
@@ -55,6 +57,7 @@ impl<'a> Course<'a> {
             .map(|(bucket, key)| Key::new(bucket, key.as_bytes()).expect("the workload's keys are keys"))
             .chain((plan.knobs.fields_clients > 0).then(hash))
             .chain((plan.knobs.counter_clients > 0).then(counter_key))
+            .chain((plan.knobs.queue_clients > 0).then(queue_key))
             .collect();
         let cluster = Cluster::new(world.clone(), &plan.knobs);
         let history = Rc::default();
@@ -300,6 +303,9 @@ impl<'a> Course<'a> {
         let set_back = !time_known
             && any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if *by_ms < SET_BACK_MS));
         let claims = Claims { time_known, buries, buried, steady_clocks, unnamed_rot, ..Claims::default() };
+        let first_fault_ms = self.plan.faults.iter().map(|timed| timed.at_ms).min();
+        let healthy_until = first_fault_ms.map_or(u64::MAX, |at_ms| at_ms * 1_000_000);
+        let claims = Claims { healthy_until, keeps_names: self.are_within(HOUR_MS / 6), ..claims };
         let claims = Claims { disk_lost, node_lost, silent_loss, converged: true, drained: true, ..claims };
         match self.plan.knobs.healer {
             // If a row disappears from a disk while it is cached, reads do not notice it.
@@ -389,6 +395,15 @@ impl<'a> Course<'a> {
             let (cluster, history) = (self.cluster.clone(), self.history.clone());
             let client = CounterClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
             self.spawn_client(client.run());
+        }
+        for number in 0..self.plan.knobs.queue_clients {
+            let (cluster, history) = (self.cluster.clone(), self.history.clone());
+            let client = QueueClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
+            self.spawn_client(client.run());
+        }
+        if self.plan.knobs.watches {
+            let (cluster, keys, history) = (self.cluster.clone(), self.keys.clone(), self.history.clone());
+            self.spawn_client(Watcher::new(self.plan.seed, cluster, &self.plan.knobs, keys, history).run());
         }
     }
 

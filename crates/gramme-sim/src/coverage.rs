@@ -98,7 +98,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
 }
 
 /// The events that a batch of at least [`BATCH`] runs must have met.
-pub const MUST_BE_SEEN: [&str; 50] = [
+pub const MUST_BE_SEEN: [&str; 59] = [
     "get answered",
     "put answered",
     "list answered",
@@ -140,6 +140,15 @@ pub const MUST_BE_SEEN: [&str; 50] = [
     "audit repaired",
     "condition refused",
     "condition held",
+    "tag matched",
+    "tag differed",
+    "addition repeated",
+    "item popped",
+    "pop refused",
+    "entry appended",
+    "entry refused",
+    "watch woken",
+    "watch timed out",
     "incarnation closed",
     "node fact taken",
     "voted",

@@ -100,6 +100,10 @@ pub struct Claims {
     pub time_known: bool,
     /// Whether no wall clock was set back, so that no hybrid clock goes back.
     pub steady_clocks: bool,
+    /// Whether all clocks were close enough for a counter to remember its named additions during the whole run.
+    pub keeps_names: bool,
+    /// When the first fault or ring change began, in nanoseconds. Until then all nodes agree on each key's first home.
+    pub healthy_until: u64,
 }
 
 /// The contents of one disk.

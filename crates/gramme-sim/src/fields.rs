@@ -192,7 +192,7 @@ impl FieldsClient {
 }
 
 /// A node never gives up a home sooner than this.
-const SILENCE_NS: u64 = FALLBACK_AFTER_MS_MIN * 1_000_000;
+pub(crate) const SILENCE_NS: u64 = FALLBACK_AFTER_MS_MIN * 1_000_000;
 /// How many fields a client writes at once. A dozen of such writes make the collection large.
 const FIELDS: u32 = 8;
 /// The most powers of 4 that a number has room for.

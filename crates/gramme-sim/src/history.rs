@@ -4,11 +4,13 @@
 //! The checkers read only this history and the contents of the disks.
 
 use crate::evidence::describe;
+use crate::queue::QueueOp;
+use crate::watcher::IdleWatch;
 use bytes::Bytes;
 use gramme_core::collection::Edit;
 use gramme_core::record::{Content, checksum};
 use gramme_core::{Clock, Dot, Key, NodeId, Outcome, Record, RequestId};
-use gramme_wire::{Acks, Reason};
+use gramme_wire::{Acks, Expect, Reason};
 
 /// The whole history of a run.
 #[derive(Debug)]
@@ -23,14 +25,18 @@ pub struct History {
     pub fields: Vec<FieldsOp>,
     /// Additions to the counter, in the order in which they were begun.
     pub additions: Vec<Addition>,
+    /// Writes to the queue, in the order in which they were begun.
+    pub queue: Vec<QueueOp>,
+    /// Watches that saw no change, in the order in which they ended.
+    pub idle_watches: Vec<IdleWatch>,
     /// When the cluster had converged. Reads that begin later must not show older states.
     pub converged_at: u64,
 }
 
 impl Default for History {
     fn default() -> History {
-        let (puts, gets, lists, fields, additions) = Default::default();
-        History { puts, gets, lists, fields, additions, converged_at: u64::MAX }
+        let (puts, gets, lists, fields, additions, queue, idle_watches) = Default::default();
+        History { puts, gets, lists, fields, additions, queue, idle_watches, converged_at: u64::MAX }
     }
 }
 
@@ -40,6 +46,8 @@ pub struct Addition {
     pub by: i64,
     /// What became of the addition, as far as the client knows.
     pub outcome: Outcome,
+    /// How often the client sent it.
+    pub attempts: i64,
     /// When the client sent it.
     pub invoked: u64,
 }
@@ -71,6 +79,8 @@ pub struct PutOp {
     pub key: Key,
     /// The value or the tombstone that was written.
     pub content: Content,
+    /// The condition of the write.
+    pub expect: Option<Expect>,
     /// The clock of the context that the client sent, if it sent one.
     pub sent: Option<Clock>,
     /// The clock of what the client had been shown before; equal to `sent` if the nodes are correct.
@@ -273,11 +283,15 @@ impl History {
                 format!("{when} client {client} {changes} the hash: {list:?} ({outcome}, request {request})");
             told.push((op.invoked, text));
         }
-        for &Addition { by, outcome, invoked } in &self.additions {
+        for &Addition { by, outcome, invoked, .. } in &self.additions {
             told.push((
                 invoked,
                 format!("{} a client adds {by} to the counter ({outcome})", span(invoked, invoked)),
             ));
+        }
+        for op in &self.queue {
+            let when = span(op.invoked, op.returned);
+            told.push((op.invoked, format!("{when} {}", crate::check::queue::describe(op))));
         }
         told.sort();
         told.into_iter().map(|(_, line)| line).collect()

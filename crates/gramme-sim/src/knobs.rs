@@ -104,6 +104,18 @@ pub struct Knobs {
     /// The number of clients that add to one counter and change its time to live.
     #[serde(default)]
     pub counter_clients: usize,
+    /// Whether these clients name some additions, and send them twice.
+    #[serde(default)]
+    pub counter_named: bool,
+    /// The number of clients that push to and pop from one queue.
+    #[serde(default)]
+    pub queue_clients: usize,
+    /// Whether the queue is a stream instead of a list.
+    #[serde(default)]
+    pub queue_is_stream: bool,
+    /// Whether a client waits for changes of the keys.
+    #[serde(default)]
+    pub watches: bool,
 }
 
 /// What makes the homes of a key equal after the faults.
@@ -245,6 +257,10 @@ impl Knobs {
             fields_kind: 0,
             fields_cleared: false,
             counter_clients: 0,
+            counter_named: Rng::stream(seed, "named additions", 0).chance(500),
+            queue_clients: 0,
+            queue_is_stream: false,
+            watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
         };
         knobs.draw_ring(seed, loses);
         knobs.draw_fields(seed);
@@ -276,13 +292,16 @@ impl Knobs {
         self.grow_machines(rng);
     }
 
-    /// Draws in some runs clients that change a hash. A node notices a damaged or missing row of an element only when it reads
+    /// Draws in some runs clients that change a hash or a queue. A node notices a damaged or missing row of an element only when it reads
     /// the whole collection, so the disks of these runs lose no single rows.
     fn draw_fields(&mut self, seed: u64) {
         let rng = &mut Rng::stream(seed, "fields knobs", 0);
         let loses_rows = |class: &Class| matches!(class, Class::Rot | Class::SilentLoss | Class::Lies);
         if rng.chance(FIELDS_PERMILLE) && !self.classes.iter().any(loses_rows) {
             (self.fields_clients, self.fields_kind, self.fields_cleared) = (2, rng.index(4), rng.chance(500));
+        }
+        if rng.chance(QUEUE_PERMILLE) && !self.classes.iter().any(loses_rows) {
+            (self.queue_clients, self.queue_is_stream) = (3, rng.chance(400));
         }
     }
 
@@ -331,6 +350,10 @@ fn never_buried() -> u64 {
 const RING_PERMILLE: u32 = 300;
 /// In how many runs of a thousand clients change a hash, if the disks allow it.
 const FIELDS_PERMILLE: u32 = 350;
+/// In how many runs of a thousand clients use a queue, if the disks allow it.
+const QUEUE_PERMILLE: u32 = 250;
+/// In how many runs of a thousand a client watches keys.
+const WATCHES_PERMILLE: u32 = 300;
 /// How many runs of a thousand have clients that add to a counter.
 const COUNTER_PERMILLE: u32 = 300;
 /// An hour, which is longer than any run.

@@ -33,7 +33,7 @@ pub struct Hunt {
 /// the refill missed, `SilenceIgnored`, and the faults of audits. The faults of closing need a message that arrives
 /// many seconds after its sender crashed: the walk and the scripted stories find those. The walk also finds the other
 /// faults of reclaim.
-pub const ALL: [Planted; 37] = [
+pub const ALL: [Planted; 41] = [
     of(Bug::AckBeforeSync, 1000),
     of(Bug::ReplicaAckBeforeSync, 2000),
     of(Bug::DuplicateCounted, 4000),
@@ -71,6 +71,10 @@ pub const ALL: [Planted; 37] = [
     within(Bug::NoFence, "late-writer", 1000),
     within(Bug::LostHomeServed, "lost-returns", 200),
     of(Bug::LaggingHomeExtends, 1000),
+    of(Bug::AdditionNameIgnored, 200),
+    of(Bug::StaleTagAccepted, 200),
+    of(Bug::PopIndexIgnored, 500),
+    of(Bug::WatcherNotWoken, 500),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {

@@ -71,6 +71,8 @@ pub enum Expected {
     Absent,
     /// The key must have a value.
     Present,
+    /// The key must have the tag that the client last read. Without such a read the client expects an unused tag.
+    Tag,
 }
 
 /// The context that a client sends with a write.
@@ -165,13 +167,14 @@ fn step(rng: &mut Rng, knobs: &Knobs, at_ms: u64) -> Step {
 
 /// Gives some puts a condition, a time to live or an early acknowledgement, if the run has such puts.
 fn enrich(rng: &mut Rng, knobs: &Knobs, step: &mut Step) {
-    let Action::Put { expect, ttl_ms, buffered, .. } = &mut step.action else { return };
+    let Action::Put { with, expect, ttl_ms, buffered, .. } = &mut step.action else { return };
     *buffered = knobs.buffered && rng.chance(400);
     if knobs.buries() && rng.chance(200) {
         *ttl_ms = TTL_MS;
     }
-    if knobs.conditions && rng.chance(200) {
-        *expect = rng.pick(&[Expected::Absent, Expected::Present]);
+    if knobs.conditions && rng.chance(400) {
+        let tag = if *with == With::Nothing { Expected::Anything } else { Expected::Tag };
+        *expect = rng.pick(&[Expected::Absent, Expected::Present, tag, tag]);
     }
 }
 

@@ -1,4 +1,5 @@
-//! At the end the counter has each acknowledged addition once, and none that was refused.
+//! At the end the counter has each acknowledged addition once, and none that was refused. That includes a named addition
+//! that was sent several times, unless clocks were so wrong that the counter forgot the name.
 
 use super::fields::range;
 use crate::counter::counter_key;
@@ -12,8 +13,9 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut record = evidence.left_of(&counter_key());
     record.show(0);
     let sum = record.last_written().and_then(|last| whole(last.live_value(0)?)).unwrap_or(0);
-    let violation = |&Addition { by, outcome, .. }: &Addition| {
+    let violation = |&Addition { by, outcome, attempts, .. }: &Addition| {
         let (times, (least, most)) = (sum / by % 4, range(outcome));
+        let most = if evidence.claims.keeps_names { most } else { most * attempts };
         let text = || format!("{by}, which was {outcome}, counts {times} times in {sum}");
         (!(least..=most).contains(&times)).then(|| Violation::new(RULE, text()))
     };

@@ -1,6 +1,7 @@
 //! The checkers, one rule per file. Each reads only the evidence, which may come from simulated nodes or from real
 //! processes.
 
+pub mod conditions;
 pub mod convergence;
 pub mod counter;
 pub mod coverage;
@@ -10,12 +11,14 @@ pub mod frozen;
 pub mod lists;
 pub mod no_loss;
 pub mod phantom;
+pub mod queue;
 pub mod resurrection;
 pub mod ring;
 pub mod sessions;
 pub mod siblings;
 pub mod strict;
 pub mod told;
+pub mod watches;
 
 use crate::evidence::{Evidence, Violation};
 use crate::history::{History, PutOp};
@@ -24,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns all violations of all rules.
 pub fn all(evidence: &Evidence) -> Vec<Violation> {
-    let checks: [fn(&Evidence) -> Vec<Violation>; 15] = [
+    let checks: [fn(&Evidence) -> Vec<Violation>; 18] = [
         ring::check,
         no_loss::check,
         coverage::check,
@@ -40,6 +43,9 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         told::check,
         fields::check,
         counter::check,
+        conditions::check,
+        queue::check,
+        watches::check,
     ];
     let violations = checks.into_iter().flat_map(|check| check(evidence));
     violations

@@ -7,6 +7,7 @@ use crate::counter::counter_key;
 use crate::evidence::{Evidence, Violation};
 use crate::fields::hash;
 use crate::history::PutOp;
+use crate::queue::queue_key;
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::record::Content;
 use gramme_core::{Key, Record, RequestId, Sibling, Stamp};
@@ -22,9 +23,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         evidence.history.puts.iter().map(|op| (op.request, op)).collect();
     let known = Known { known, burials: Burials::of(evidence) };
     let mut violations = Vec::new();
-    // The changes of the hash and the counter are no puts: see [`super::fields`] and [`super::counter`].
-    let of_puts =
-        evidence.observations().into_iter().filter(|(_, key, _)| ![hash(), counter_key()].contains(key));
+    // The changes of the hash, the counter and the queue are no puts, and have rules of their own.
+    let of_puts = evidence
+        .observations()
+        .into_iter()
+        .filter(|(_, key, _)| ![hash(), counter_key(), queue_key()].contains(key));
     for (place, key, record) in of_puts {
         violations.extend(judge(&known, &place, key, record, true));
     }

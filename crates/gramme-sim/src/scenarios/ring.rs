@@ -98,6 +98,7 @@ pub(super) const LOST_RETURNS: Scenario = Scenario {
     set: |knobs, rng| {
         (knobs.mix, knobs.length_ms, knobs.audit_ms) = (Mix::Churn, 45_000, 800);
         (knobs.partitions, knobs.keys, knobs.fields_clients, knobs.counter_clients) = (16, 4, 0, 0);
+        knobs.queue_clients = 0;
         ring(knobs, rng, 1);
         (knobs.loses_node, knobs.lost_return) = (true, true);
     },

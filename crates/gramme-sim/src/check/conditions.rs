@@ -1,0 +1,34 @@
+//! Of the writes that expect the same tag of a key, at most one succeeds: at any one coordinator, and in the whole
+//! cluster until the first fault. A write that expects a tag which the key never had is never applied.
+
+use crate::client::UNUSED_TAG;
+use crate::evidence::{Evidence, Violation};
+use crate::history::PutOp;
+use gramme_core::{Key, Outcome};
+use gramme_wire::Expect;
+use std::collections::BTreeMap;
+
+pub const RULE: &str = "tag conditions";
+
+pub fn check(evidence: &Evidence) -> Vec<Violation> {
+    let mut winners: BTreeMap<(&Key, u64), Vec<&PutOp>> = BTreeMap::new();
+    let mut found = Vec::new();
+    let coordinator = |op: &PutOp| op.told_dot().map(|dot| dot.incarnation);
+    let is_healthy = |op: &PutOp| op.returned.is_some_and(|at| at < evidence.claims.healthy_until);
+    for op in evidence.history.puts.iter().filter(|op| op.outcome == Outcome::Applied) {
+        let Some(Expect::Tag(tag)) = op.expect else { continue };
+        if tag == UNUSED_TAG {
+            found.push(format!("{} expected a tag that the key never had", op.name()));
+        }
+        let earlier = winners.entry((&op.key, tag)).or_default();
+        let excludes = |other: &&&PutOp| {
+            is_healthy(op) && is_healthy(other)
+                || coordinator(op).is_some() && coordinator(op) == coordinator(other)
+        };
+        if let Some(other) = earlier.iter().find(excludes) {
+            found.push(format!("{} and {} both expected the tag {tag:x}", other.name(), op.name()));
+        }
+        earlier.push(op);
+    }
+    found.into_iter().map(|text| Violation::new(RULE, text)).collect()
+}

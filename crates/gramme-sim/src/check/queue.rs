@@ -1,0 +1,116 @@
+//! The rules of the list or stream that [`crate::queue`] uses as a queue.
+//!
+//! - No item is popped twice, and no stream id is given twice: by any one coordinator, and in the whole cluster until
+//!   the first fault.
+//! - Until the first fault, a pop takes the item at its end of the queue.
+//! - At the end the queue has every acknowledged item that nobody popped, and none that was popped or refused.
+
+use crate::evidence::{Evidence, Violation};
+use crate::fields::SILENCE_NS;
+use crate::queue::{QueueAction, QueueOp, queue_key};
+use gramme_core::Outcome;
+use gramme_core::collection::shown;
+
+pub const RULE: &str = "queue";
+
+pub fn check(evidence: &Evidence) -> Vec<Violation> {
+    let ops = &evidence.history.queue;
+    let queue = shown(&evidence.left_of(&queue_key()), 0);
+    let (pops, additions): (Vec<&QueueOp>, Vec<&QueueOp>) = ops.iter().partition(|op| op.is_pop());
+    let rules = Rules { evidence, pops, additions };
+    let mut found = Vec::new();
+    for &item in &rules.additions {
+        let stored = queue.as_ref().and_then(|queue| queue.get(&item.name));
+        found.extend(rules.popped_twice(item));
+        found.extend(rules.id_given_twice(item));
+        found.extend(rules.overtaken(item));
+        found.extend(rules.wrong_at_end(item, stored.as_deref()));
+    }
+    found.into_iter().map(|text| Violation::new(RULE, text)).collect()
+}
+
+struct Rules<'e> {
+    evidence: &'e Evidence,
+    pops: Vec<&'e QueueOp>,
+    additions: Vec<&'e QueueOp>,
+}
+
+impl Rules<'_> {
+    fn popped_twice(&self, item: &QueueOp) -> Option<String> {
+        let pops: Vec<&QueueOp> = self.pops_of(item).filter(|pop| pop.value == item.value).collect();
+        let mut pairs = pops.iter().enumerate().flat_map(|(at, a)| pops[..at].iter().map(move |b| (b, a)));
+        let (first, second) =
+            pairs.find(|(a, b)| self.exclude_each_other(a, b) && self.is_stored_once(item))?;
+        Some(format!("{} and {} both succeeded", describe(first), describe(second)))
+    }
+
+    fn id_given_twice(&self, item: &QueueOp) -> Option<String> {
+        let earlier = |other: &&QueueOp| other.value < item.value && self.exclude_each_other(item, other);
+        let other = self.with_same_name(item).find(earlier)?;
+        Some(format!("{} and {} got the same id", describe(other), describe(item)))
+    }
+
+    /// Looks for a pop that passed over this item, although its coordinator must have read it.
+    fn overtaken(&self, item: &QueueOp) -> Option<String> {
+        let is_at_majority = item.homes > self.evidence.layout.n() / 2;
+        let passes = |pop: &&&QueueOp| {
+            let is_nearer =
+                if pop.action == QueueAction::PopFront { item.name < pop.name } else { item.name > pop.name };
+            let is_there =
+                item.returned < pop.invoked && self.pops_of(item).all(|own| own.invoked > pop.returned);
+            is_at_majority && is_nearer && is_there && pop.outcome == Outcome::Applied && self.is_healthy(pop)
+        };
+        let pop = self.pops.iter().find(passes)?;
+        Some(format!("{} passed over {}", describe(pop), describe(item)))
+    }
+
+    fn wrong_at_end(&self, item: &QueueOp, stored: Option<&[u8]>) -> Option<String> {
+        let is_there = stored == Some(&item.value[..]);
+        let is_popped =
+            self.pops_of(item).any(|pop| pop.value == item.value && pop.outcome == Outcome::Applied);
+        // Of two entries that got the same id from two coordinators, only one shows.
+        let is_hidden = stored.is_some() && self.with_same_name(item).next().is_some();
+        let what = match item.outcome {
+            Outcome::NotApplied if is_there => "is in the queue",
+            Outcome::Applied if is_there && is_popped && self.is_stored_once(item) => {
+                "was popped, and is back"
+            }
+            Outcome::Applied if !is_there && !is_hidden && self.pops_of(item).next().is_none() => "is lost",
+            _ => return None,
+        };
+        Some(format!("{} {what}", describe(item)))
+    }
+
+    /// Returns the pops of the item's name that may have been applied.
+    fn pops_of(&self, item: &QueueOp) -> impl Iterator<Item = &QueueOp> {
+        self.pops.iter().copied().filter(|pop| pop.name == item.name && pop.outcome != Outcome::NotApplied)
+    }
+
+    /// Returns the other additions under the item's name that may have been applied.
+    fn with_same_name(&self, item: &QueueOp) -> impl Iterator<Item = &QueueOp> {
+        let additions = self.additions.iter().copied().filter(|other| other.outcome != Outcome::NotApplied);
+        additions.filter(|other| other.name == item.name && other.value != item.value)
+    }
+
+    /// Whether both writes succeeded although the same coordinator, or a healthy cluster, checked both conditions.
+    fn exclude_each_other(&self, a: &QueueOp, b: &QueueOp) -> bool {
+        let both_applied = a.outcome == Outcome::Applied && b.outcome == Outcome::Applied;
+        let same_coordinator = a.coordinator.is_some() && a.coordinator == b.coordinator;
+        both_applied && (same_coordinator || self.is_healthy(a) && self.is_healthy(b))
+    }
+
+    /// Whether only one node can have coordinated the addition. Otherwise a pop may see only one of two copies.
+    fn is_stored_once(&self, item: &QueueOp) -> bool {
+        item.outcome == Outcome::Applied && item.returned - item.invoked < SILENCE_NS
+    }
+
+    fn is_healthy(&self, op: &QueueOp) -> bool {
+        op.returned < self.evidence.claims.healthy_until
+    }
+}
+
+/// Describes a write for reports.
+pub fn describe(op: &QueueOp) -> String {
+    let value = String::from_utf8_lossy(&op.value);
+    format!("{:?} of {value} at {} ms ({})", op.action, op.invoked / 1_000_000, op.outcome)
+}

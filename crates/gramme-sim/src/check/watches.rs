@@ -1,0 +1,38 @@
+//! A watch waits until its timeout unless the key changes, and does not sleep through a write that all homes have.
+
+use crate::evidence::{Evidence, Violation};
+use crate::history::PutOp;
+use crate::watcher::{IdleWatch, WATCH_MS};
+
+pub const RULE: &str = "watches";
+
+pub fn check(evidence: &Evidence) -> Vec<Violation> {
+    let violation = |watch: &IdleWatch| {
+        let waits_until = watch.invoked + (WATCH_MS - MARGIN_MS) * 1_000_000;
+        let what = match missed_write(evidence, watch, waits_until) {
+            Some(op) => format!("missed {}", op.name()),
+            None if watch.returned < waits_until => "ended early without a change".to_string(),
+            None => return None,
+        };
+        let (from, to) = (watch.invoked / 1_000_000, watch.returned / 1_000_000);
+        Some(Violation::new(RULE, format!("a watch of {:?} from {from} to {to} ms {what}", watch.key)))
+    };
+    evidence.history.idle_watches.iter().filter_map(violation).collect()
+}
+
+/// Returns a write that began after the watch, and that every home had on disk while the watch was waiting.
+fn missed_write<'e>(evidence: &'e Evidence, watch: &IdleWatch, waits_until: u64) -> Option<&'e PutOp> {
+    // Otherwise the watching home may be none of those that have the write.
+    let has_same_homes = evidence.layout == evidence.ring.first && !evidence.claims.disk_lost;
+    let is_everywhere = |op: &PutOp| {
+        op.done
+            .as_ref()
+            .is_some_and(|done| usize::from(done.acks.homes) == evidence.layout.n() && !done.buffered)
+    };
+    let is_within = |op: &PutOp| watch.invoked < op.invoked && op.returned.is_some_and(|at| at < waits_until);
+    let mut puts = evidence.history.puts.iter();
+    puts.find(|op| has_same_homes && op.key == watch.key && is_within(op) && is_everywhere(op))
+}
+
+/// A home ends a watch a little before the timeout, so that its reply arrives in time.
+const MARGIN_MS: u64 = 100;
