@@ -291,7 +291,7 @@ fn results_and_timer_checks_do_not_depend_on_earlier_scripts() {
         run_many(15, 100_000);
         scripts[..6].iter().for_each(|other| drop(count_checks(other)));
         for _ in 0..3 {
-            assert_eq!(count_checks(script), expected, "{:.60}", script);
+            assert_eq!(count_checks(script), expected, "{script:.60}");
         }
     }
 }
