@@ -126,6 +126,9 @@ impl fmt::Debug for Dot {
 pub struct Key(Bytes);
 
 impl Key {
+    /// Sorts before all keys. It is only a bound for ranges, and has no bucket.
+    pub(crate) const LOWEST: Key = Key(Bytes::new());
+
     /// Returns the key `key` of bucket `bucket`.
     pub fn new(bucket: &str, key: &[u8]) -> Result<Key, BadKey> {
         check_bucket(bucket)?;

@@ -7,7 +7,8 @@
 //! work there may be), and [`codec`] (how values become bytes).
 //!
 //! After those: [`reclaim`] and [`closed`] (when homes remove tombstones, and which late writes they refuse);
-//! [`paxos`] (how members choose the next layout) and [`gossip`] (the state that all nodes share).
+//! [`paxos`] (how members choose the next layout) and [`gossip`] (the state that all nodes share); [`locks`] and
+//! [`terms`] (which Redis command may use a key, and which node decides that).
 //!
 //! The crate has no clock, socket, file, thread or randomness: it is `no_std` with `alloc`, and the compiler enforces
 //! that. If a decision needs the time or a random number, its caller passes one in.
@@ -34,6 +35,7 @@ pub mod hlc;
 pub mod id;
 pub mod layout;
 pub mod limits;
+pub mod locks;
 pub mod merkle;
 pub mod outcome;
 pub mod paxos;
@@ -42,6 +44,7 @@ pub mod reclaim;
 pub mod record;
 pub mod ring;
 pub mod seen;
+pub mod terms;
 pub mod view;
 
 pub use clock::{Clock, Interval};

@@ -1,0 +1,149 @@
+//! Which node is the primary of a partition (`docs/commands.md#primaries`).
+//!
+//! A node becomes the primary by starting a term that every member in reach accepts. It needs no majority, so each side of a network
+//! partition has a primary of its own. Terms live in memory.
+
+use crate::id::NodeId;
+use crate::seen::Seen;
+use alloc::collections::BTreeSet;
+
+/// Terms are ordered by their numbers, and then by their nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Term {
+    pub number: u64,
+    pub node: NodeId,
+    /// The number of the layout by which the node read when it started the term.
+    pub layout: u64,
+}
+
+/// What one node knows of a partition's primary.
+#[derive(Clone, Debug, Default)]
+pub struct Primacy {
+    /// The highest term that this node has heard of.
+    term: Term,
+    role: Role,
+    /// What the other homes had seen when they accepted this node's term, until this node has seen as much.
+    owed: Option<Seen>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum Role {
+    #[default]
+    Other,
+    /// This node has started the term, and these members have accepted it.
+    Candidate(BTreeSet<NodeId>),
+    Primary,
+}
+
+impl Primacy {
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Whether this node may grant locks. A term ends when the node reads by another layout.
+    pub fn is_primary(&self, layout: u64) -> bool {
+        self.role == Role::Primary && self.term.layout == layout
+    }
+
+    pub fn is_candidate(&self) -> bool {
+        matches!(self.role, Role::Candidate(_))
+    }
+
+    /// Starts a term of this node.
+    pub fn start_term(&mut self, me: NodeId, layout: u64) {
+        let term = Term { number: self.term.number + 1, node: me, layout };
+        *self = Primacy { term, role: Role::Candidate(BTreeSet::new()), owed: None };
+    }
+
+    /// Whether this node is a candidate, and this member has yet to accept its term.
+    pub fn awaits(&self, member: NodeId) -> bool {
+        matches!(&self.role, Role::Candidate(accepted) if !accepted.contains(&member))
+    }
+
+    /// Notes that a member has accepted a term. `seen` is what it has seen of the partition, if it is a home.
+    pub fn accepted_by(&mut self, member: NodeId, term: Term, seen: Option<&Seen>) {
+        if let Role::Candidate(accepted) = &mut self.role
+            && term == self.term
+        {
+            accepted.insert(member);
+            seen.into_iter().for_each(|seen| self.owed.get_or_insert_default().join(seen));
+        }
+    }
+
+    /// Makes a candidate the primary if all these members have accepted its term. Returns whether it did.
+    pub fn try_to_serve(&mut self, in_reach: &[NodeId]) -> bool {
+        let is_accepted = self.is_candidate() && !in_reach.iter().any(|&member| self.awaits(member));
+        if is_accepted {
+            self.role = Role::Primary;
+        }
+        is_accepted
+    }
+
+    /// Takes another node's term, and stops serving. Returns `false`, and changes nothing, if this node knows a higher one.
+    pub fn follow(&mut self, term: Term) -> bool {
+        let is_current = term >= self.term;
+        if is_current {
+            *self = Primacy { term, role: Role::Other, owed: None };
+        }
+        is_current
+    }
+
+    /// Stops serving, because another node may have started a term meanwhile. Returns whether this node was the primary.
+    pub fn resign(&mut self) -> bool {
+        let was_primary = self.role == Role::Primary;
+        if was_primary {
+            self.role = Role::Other;
+        }
+        was_primary
+    }
+
+    /// Whether this node has all the writes of earlier terms. Only then may it overwrite a key without reading the other homes:
+    /// a write replaces only those additions and elements that its coordinator has.
+    pub fn has_caught_up(&mut self, has_seen: impl FnOnce(&Seen) -> bool) -> bool {
+        self.owed.take_if(|owed| has_seen(owed));
+        self.owed.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{Dot, Incarnation};
+
+    const A: NodeId = NodeId(1);
+    const B: NodeId = NodeId(2);
+    const C: NodeId = NodeId(3);
+
+    #[test]
+    fn a_candidate_serves_once_all_members_in_reach_have_accepted_its_term() {
+        let mut primacy = Primacy::default();
+        primacy.start_term(A, 7);
+        primacy.accepted_by(B, primacy.term(), None);
+        primacy.accepted_by(C, Term { number: 0, ..primacy.term() }, None);
+        assert!(!primacy.try_to_serve(&[B, C]), "C has answered for an earlier term");
+        assert!(primacy.try_to_serve(&[B]));
+        assert!(primacy.is_primary(7) && !primacy.is_primary(8));
+    }
+
+    #[test]
+    fn of_two_candidates_only_the_one_with_the_higher_term_goes_on() {
+        let (mut a, mut b) = (Primacy::default(), Primacy::default());
+        a.start_term(A, 1);
+        b.start_term(B, 1);
+        let (of_a, of_b) = (a.term(), b.term());
+        assert!(!b.follow(of_a) && a.follow(of_b));
+        assert!(b.is_candidate() && !a.try_to_serve(&[]));
+        a.start_term(A, 1);
+        assert!(b.follow(a.term()));
+    }
+
+    #[test]
+    fn a_primary_has_caught_up_once_it_has_seen_what_the_other_homes_had() {
+        let (mut primacy, mut theirs) = (Primacy::default(), Seen::default());
+        theirs.add(Dot::new(Incarnation(9), 1));
+        primacy.start_term(A, 1);
+        primacy.accepted_by(B, primacy.term(), Some(&theirs));
+        assert!(!primacy.has_caught_up(|owed| Seen::default().contains(owed)));
+        assert!(primacy.has_caught_up(|owed| theirs.contains(owed)));
+    }
+}
