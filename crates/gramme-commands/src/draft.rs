@@ -26,6 +26,16 @@ pub trait Source {
     /// Returns the value that a key shows, or `Some(None)` if it has none. `None` means that the key must be read first: the
     /// commands then run to their end all the same, and must run again.
     fn load(&mut self, key: &Key) -> Option<Option<Sibling>>;
+
+    /// Whether a key for which `load` has returned `None` will be read. Otherwise it cannot be read, and a script ends at once.
+    fn reads_later(&self) -> bool {
+        true
+    }
+
+    /// Returns how many clients would get a message of this channel; `None` if scripts cannot publish.
+    fn subscribers(&mut self, _channel: &Bytes) -> Option<u64> {
+        None
+    }
 }
 
 /// What a command needs before its reply counts.
@@ -44,12 +54,16 @@ pub struct Draft<'s> {
     /// The keys that the source lacked.
     lacking: BTreeSet<Key>,
     changes: BTreeMap<Key, Change>,
+    /// What scripts have published: channels and messages.
+    messages: Vec<(Bytes, Bytes)>,
     checkpoints: Vec<Checkpoint>,
     pending: Pending,
     pub budget: Budget,
     pub script_limits: script::Limits,
     /// The replies of KEYS for scripts, by pattern.
     pub listings: Vec<(Bytes, Reply)>,
+    /// Whether the user of a script may publish.
+    pub(crate) may_publish: bool,
     /// The time to live that the bucket gives to new values.
     pub ttl_ms: u64,
     /// The keys of the running command, and whether it looks at them.
@@ -72,11 +86,13 @@ impl<'s> Draft<'s> {
             found: BTreeMap::new(),
             lacking: BTreeSet::new(),
             changes: BTreeMap::new(),
+            messages: Vec::new(),
             checkpoints: Vec::new(),
             pending: Pending::default(),
             budget: Budget::default(),
             script_limits,
             listings: Vec::new(),
+            may_publish: true,
             ttl_ms: 0,
             keys: Rc::default(),
             looks: false,
@@ -129,6 +145,34 @@ impl<'s> Draft<'s> {
             self.lacking.insert(key.clone());
         }
         is_known
+    }
+
+    pub(crate) fn reads_later(&self) -> bool {
+        self.source.reads_later()
+    }
+
+    /// Returns the value that a key shows now, without running a command.
+    pub(crate) fn peek(&mut self, key: &Key) -> Option<&Sibling> {
+        self.load(key);
+        self.value_of(Some(key)).sibling()
+    }
+
+    /// Returns what the commands have made of a key, if they have changed it.
+    pub(crate) fn change_of(&self, key: &Key) -> Option<&Change> {
+        self.changes.get(key)
+    }
+
+    /// Keeps a script's message until its writes are stored. Returns the number of subscribers; `None` if scripts cannot publish.
+    pub(crate) fn publish(&mut self, channel: &Bytes, message: &Bytes) -> Option<u64> {
+        let subscribers = self.source.subscribers(channel)?;
+        self.charge_message(channel.len() + message.len());
+        self.messages.push((channel.clone(), message.clone()));
+        Some(subscribers)
+    }
+
+    /// Returns what the commands have changed under locks, and what they have published.
+    pub(crate) fn finish(self) -> (BTreeMap<Key, Change>, Vec<(Bytes, Bytes)>) {
+        (self.changes, self.messages)
     }
 
     /// Returns 64 random bits (SplitMix64).

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! table    all commands: their arguments, keys and permissions
+//! round    runs the commands of several clients together, on values that are locked
 //! action   a command whose arguments are checked
 //! types    the commands themselves, one file per data type
 //! script   Lua
@@ -20,6 +21,7 @@ mod draft;
 pub mod errors;
 pub mod glob;
 pub mod numbers;
+pub mod round;
 pub mod script;
 pub mod table;
 mod types;

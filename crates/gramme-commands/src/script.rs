@@ -24,7 +24,7 @@ use gramme_wire::resp::Reply;
 use lua::Script;
 use std::rc::Rc;
 use watchdog::Abort;
-pub use watchdog::{Meter, Timer};
+pub use watchdog::{Meter, Timer, count_checks};
 
 /// The limits of one run of a script.
 #[derive(Clone, Copy)]

@@ -41,8 +41,12 @@ impl Context {
 
     /// Returns the context of a client that was shown `record`.
     pub fn of(record: &Record, preferred: Option<NodeId>) -> Context {
-        let shown = record.siblings().iter().map(|s| s.dot);
-        Context { clock: bounded(&record.clock, shown), preferred, requests: record.requests_seen() }
+        Context { clock: Context::clock_of(record), preferred, requests: record.requests_seen() }
+    }
+
+    /// Returns only the clock of that context.
+    pub fn clock_of(record: &Record) -> Clock {
+        bounded(&record.clock, record.siblings().iter().map(|s| s.dot))
     }
 
     /// Returns the client's context after its put: what this context covers, plus the new write. It *never* takes the

@@ -3,6 +3,10 @@
 //!
 //! Most comments only name what is limited: "Bytes of a value" means that a value has at most so many bytes.
 
+mod rounds;
+
+pub use rounds::*;
+
 /// Bytes of a key, without the name of its bucket.
 pub const KEY_BYTES_MAX: usize = 1024;
 /// Bytes of a bucket's name.
@@ -180,12 +184,14 @@ pub const VISIT_BYTES: usize = 256;
 /// Bytes and elements that one Redis command or transaction may write.
 pub const DRAFT_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX;
 pub const DRAFT_ELEMENTS_MAX: usize = 4 * COLLECTION_ELEMENTS_MAX;
-/// Processor time of one run of a script, in milliseconds. Its shard serves nobody else meanwhile.
-pub const SCRIPT_MS: u64 = 20;
+/// Processor time of one run of a script, in milliseconds.
+pub const SCRIPT_MS: u64 = 5000;
+/// The same in a cluster that has nodes without rounds. There the script's shard serves nobody else meanwhile.
+pub const LEGACY_SCRIPT_MS: u64 = 20;
 /// Bytes of a script's Lua heap. Its reply, its writes, and the arguments and the reply of each command it calls may each have as many.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 16 << 20;
-/// Elements that one command of a script may visit: more than it could in the script's time.
-pub const SCRIPT_VISITS_MAX: usize = 1 << 18;
+/// Elements that one command of a script may visit in such a cluster: more than it could in the script's time.
+pub const LEGACY_SCRIPT_VISITS_MAX: usize = 1 << 18;
 /// Bytes of messages that wait until a Redis client reads them. A node disconnects a subscriber with more, as Redis does.
 pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
 /// Bytes of messages that wait for all subscribers of a node together. A message that waits for several counts once.

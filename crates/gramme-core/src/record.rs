@@ -179,6 +179,13 @@ impl Record {
         Record::from_read(clock, siblings, SpentList::of(spent))
     }
 
+    /// Returns a record that has this sibling and no past.
+    pub fn with_only(sibling: Sibling) -> Record {
+        let mut clock = Clock::new();
+        clock.add_dot(sibling.dot);
+        Record { clock, siblings: alloc::vec![sibling], spent: SpentList::new() }
+    }
+
     /// Like [`Record::from_parts`], but for parts from a disk or a peer.
     pub(crate) fn from_read(clock: Clock, siblings: Vec<Sibling>, spent: SpentList) -> Option<Record> {
         let ascending = siblings.windows(2).all(|pair| pair[0].dot < pair[1].dot);

@@ -9,10 +9,14 @@ use crate::data_state::DataState;
 use crate::live::{NewLayouts, SwitchReport};
 use crate::memory::Memory;
 use crate::probe::Probe;
+use bytes::Bytes;
+use gramme_commands::script::{Meter, count_checks};
 use gramme_core::bucket::Buckets;
 use gramme_core::gossip::user::User;
+use gramme_core::locks::Address;
 use gramme_core::{Layout, NodeId};
 use gramme_storage::AnyEngine;
+use gramme_wire::transact::Transact;
 use gramme_wire::{Digest, Message, TreeRoot};
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,6 +108,18 @@ pub enum Fact {
     /// A peer refuses this node because the node was removed from the cluster. The server sends this after a
     /// handshake. A shard ignores this while most members are connected.
     Removed,
+    /// A peer's port refuses connections, so its process has ended. The server sends this to the shard that has dialed.
+    Stopped(NodeId),
+    /// A message about a round, for one shard.
+    Transact(Box<Letter>),
+}
+
+/// A message about a round, on its way between two shards of a process.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Letter {
+    pub from: Address,
+    pub message: Transact,
+    pub deadline: Mono,
 }
 
 /// What a node tells its [`Runtime`] of the ring.
@@ -121,6 +137,8 @@ pub struct Ring {
     pub unheard: BTreeSet<NodeId>,
     /// The connected peers that have not heard of the `unheard` members either; empty if there are none.
     pub agreeing: BTreeSet<NodeId>,
+    /// The peers whose releases have no rounds, by what they last said. While there is one, Redis commands run without locks.
+    pub without_rounds: BTreeSet<NodeId>,
 }
 
 /// The users of the cluster, and the level of its formats.
@@ -214,6 +232,41 @@ impl Env {
         self.runtime.tell_shards(fact);
     }
 
+    /// See [`Runtime::tell_shard`].
+    pub fn tell_shard(&self, shard: usize, fact: Fact) {
+        self.runtime.tell_shard(shard, fact);
+    }
+
+    /// See [`Runtime::yield_now`].
+    pub fn yield_now(&self) -> Task {
+        self.runtime.yield_now()
+    }
+
+    /// See [`Runtime::spawn_thread`].
+    pub fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {
+        self.runtime.spawn_thread(work);
+    }
+
+    /// See [`Runtime::waits_for_threads`].
+    pub fn waits_for_threads(&self) -> bool {
+        self.runtime.waits_for_threads()
+    }
+
+    /// See [`Runtime::script_meter`].
+    pub fn script_meter(&self) -> Meter {
+        self.runtime.script_meter()
+    }
+
+    /// See [`Runtime::publish`].
+    pub fn publish(&self, channel: &Bytes, message: &Bytes) {
+        self.runtime.publish(channel, message);
+    }
+
+    /// See [`Runtime::subscribers`].
+    pub fn subscribers(&self, channel: &Bytes) -> u64 {
+        self.runtime.subscribers(channel)
+    }
+
     /// See [`Runtime::engine`].
     pub fn engine(&self) -> &dyn AnyEngine {
         self.runtime.engine()
@@ -270,6 +323,35 @@ pub trait Runtime: 'static {
 
     /// Sends news to every other shard of this process, which receives it as [`Event::Fact`].
     fn tell_shards(&self, fact: Fact);
+
+    /// Sends news to one other shard of this process. It is never lost.
+    fn tell_shard(&self, shard: usize, fact: Fact);
+
+    /// Returns a future that resolves once the shard's other tasks have had a turn, so that queued messages have left.
+    fn yield_now(&self) -> Task {
+        self.sleep_until(self.now() + Duration::from_micros(1))
+    }
+
+    /// Runs a slow script on a thread of its own. Drops the work if no thread can be started.
+    fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// Whether the shard stands still while such a thread works. That keeps a simulation reproducible.
+    fn waits_for_threads(&self) -> bool {
+        true
+    }
+
+    /// How the time of scripts is measured.
+    fn script_meter(&self) -> Meter {
+        count_checks
+    }
+
+    /// Sends a script's message to the subscribers of a channel at all nodes.
+    fn publish(&self, _channel: &Bytes, _message: &Bytes) {}
+
+    /// Returns how many clients of this node would get a message of this channel.
+    fn subscribers(&self, _channel: &Bytes) -> u64 {
+        0
+    }
 
     /// The storage engine that this node uses.
     fn engine(&self) -> &dyn AnyEngine;

@@ -4,6 +4,7 @@
 //! front       opens a shard, and answers clients' calls and peers' messages
 //! ring        commits layouts and moves to them, and gossips about nodes and bucket settings
 //! heal        makes the copies of a partition complete and equal again, in the background
+//! transact    runs Redis commands in rounds, with locks
 //! coordinate  runs a client's get, put or list, with the answers of several nodes
 //! shard       holds the state of one shard, also what its background tasks keep between their rounds
 //! peers       asks other nodes, and judges which of them answer
@@ -35,12 +36,14 @@ mod ring;
 mod shard;
 mod signal;
 mod store;
+mod transact;
 mod window;
 
 pub use data_state::DataState;
-pub use env::{Accounts, Env, Event, Fact, Mono, Peer, Ring, Runtime};
+pub use env::{Accounts, Env, Event, Fact, Letter, Mono, Peer, Ring, Runtime};
 pub use memory::{Memory, MemoryLimits, Pressure};
 pub use probe::{Operation, Probe};
 pub use request::{Call, Request, Response};
+pub use shard::state::Guard;
 pub use shard::{Node, Options, Upkeep};
 pub use store::rows;

@@ -199,6 +199,22 @@ pub enum Probe {
     /// A read has found a home that lacks a value of another home, although all homes had seen it. So one of them
     /// has lost something without notice.
     Conflict,
+    /// A round has run its commands again, because a key did not hold what it had guessed.
+    RoundRanAgain,
+    /// Some commands have left their round for one of their own.
+    RoundSplit,
+    /// A slow command or script has moved to a thread of its own.
+    RoundOnThread,
+    /// A round has released its locks for an older one, and begins again.
+    RoundWounded,
+    /// An executor has sent a change to another primary, because the first one failed.
+    ChangeSentAgain,
+    /// A primary has got a change whose lock was gone, and checks it against all homes.
+    ChangeFenced,
+    /// This node has sent a change of a lost executor's transaction to its primary.
+    KeptChangeSent,
+    /// This shard has become the primary of some partitions.
+    TookOver,
 }
 
 /// The kind of request that a coordinator runs.

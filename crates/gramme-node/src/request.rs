@@ -20,6 +20,8 @@ use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::gossip::user::User;
 use gramme_core::{Context, Key, LayoutHash, NodeId, PartitionId, Record, RequestId, View};
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Acks, Done, Failure, Put};
 
 /// A client's request and its time-out.
@@ -48,6 +50,12 @@ pub enum Request {
     Get(Get),
     /// Write or delete a key.
     Put(Box<Put>),
+    /// A Redis GET.
+    GetString(Get),
+    /// A Redis SET without a condition.
+    SetString(Box<Put>),
+    /// Run Redis commands in a round; any shard.
+    Run(Box<Run>),
     /// List one page of one partition's keys.
     List(ListPage),
     /// Read one page of everything in one partition, for a backup.
@@ -106,19 +114,17 @@ impl Request {
     /// Whether the request reads or writes clients' data. A node that is not a member refuses such requests, and
     /// answers all others.
     pub fn is_of_data(&self) -> bool {
-        use Request::{Copy, Get, List, Locate, Put, Restore, SetBucket, Watch};
-        matches!(
-            self,
-            Get(_) | Put(_) | List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..) | Watch(..)
-        )
+        use Request::{Copy, Get, GetString, List, Locate, Put, Restore, Run, SetBucket, SetString, Watch};
+        matches!(self, Get(_) | Put(_) | GetString(_) | SetString(_) | Run(_) | Watch(..))
+            || matches!(self, List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..))
     }
 
     /// Returns the partition that the request is about, on a ring with `partitions` partitions.
     pub fn partition(&self, partitions: usize) -> Option<PartitionId> {
         let of_key = |key: &Key| Some(gramme_core::ring::partition_of(key, partitions));
         match self {
-            Request::Get(get) => of_key(&get.key),
-            Request::Put(put) => of_key(&put.key),
+            Request::Get(get) | Request::GetString(get) => of_key(&get.key),
+            Request::Put(put) | Request::SetString(put) => of_key(&put.key),
             Request::Locate(key) | Request::Watch(key, _) => of_key(key),
             Request::Restore(restore) => of_key(&restore.key),
             Request::List(page) => Some(page.partition),
@@ -142,6 +148,10 @@ pub enum Response {
     Got(Box<Got>),
     /// Answers `Put`.
     Done(Box<Done>),
+    /// Answers `GetString` and `SetString`.
+    Reply(Reply),
+    /// Answers `Run`.
+    Ran(Box<Ran>),
     /// Answers `List`.
     Listed(Listed),
     /// Answers `Copy`.

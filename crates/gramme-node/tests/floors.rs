@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// From the ground up. Whatever else lies in `src/` is below all of them.
-const ROOMS: [&str; 8] = ["store", "replica", "peers", "shard", "coordinate", "heal", "ring", "front"];
+const ROOMS: [&str; 9] =
+    ["store", "replica", "peers", "shard", "coordinate", "transact", "heal", "ring", "front"];
 
 #[test]
 fn no_import_climbs() {

@@ -48,17 +48,18 @@ impl Load {
         Load { partitions, counts, earlier: Mutex::new(Earlier { moments: [nothing.clone(), nothing] }) }
     }
 
-    /// Counts a read or a write. Only the thread of the shard that owns the partition may call this.
+    /// Counts a call if it is a read or a write.
     pub(crate) fn count(&self, call: &Call) {
-        let kind = match call.request {
-            Request::Get(_) => 0,
-            Request::Put(_) => 1,
+        let writes = match call.request {
+            Request::Get(_) | Request::GetString(_) => false,
+            Request::Put(_) | Request::SetString(_) => true,
             _ => return,
         };
-        let Some(partition) = call.partition else { return };
-        let count = &self.counts_of(partition)[kind];
-        // A load and a store are enough, since no other thread writes this counter.
-        count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        call.partition.into_iter().for_each(|partition| self.count_in(partition, writes));
+    }
+
+    pub(crate) fn count_in(&self, partition: PartitionId, writes: bool) {
+        self.counts_of(partition)[usize::from(writes)].fetch_add(1, Ordering::Relaxed);
     }
 
     fn counts_of(&self, partition: PartitionId) -> &[AtomicU64; 2] {

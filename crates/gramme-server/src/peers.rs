@@ -21,7 +21,7 @@ mod relay;
 mod roster;
 
 pub(crate) use cluster_state::ClusterState;
-pub(crate) use deliveries::{Delivery, Taken};
+pub(crate) use deliveries::Delivery;
 pub(crate) use links::Links;
 pub(crate) use presence::{Absence, Presence};
 pub(crate) use relay::Relay;

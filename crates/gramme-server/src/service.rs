@@ -15,6 +15,7 @@ use crate::store::Store;
 use crate::users::refusals::Refusals;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::NodeFact;
+use gramme_core::gossip::level::{NUMBERS_FROM, made_with};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::{Key, Layout, NodeId, Outcome};
 use gramme_node::request::{Call, Request, Response, Status};
@@ -181,6 +182,14 @@ impl Service {
         true
     }
 
+    /// Gives a new cluster a moment to raise its level, so that its first Redis commands run in rounds too.
+    pub(crate) async fn await_first_level(&self) {
+        let is_new = self.cluster.hello.features & made_with(NUMBERS_FROM) == made_with(NUMBERS_FROM);
+        while self.cluster.users.level() < NUMBERS_FROM && is_new && self.started.elapsed() < FIRST_LEVEL {
+            tokio::time::sleep(LOOK_AGAIN / 10).await;
+        }
+    }
+
     /// Returns whether this node is shutting down.
     pub(crate) fn is_draining(&self) -> bool {
         *self.phase.borrow() != Phase::Serving || self.cluster.presence.is_leaving()
@@ -205,4 +214,5 @@ impl Service {
 /// How often and when a request looks whether the cluster has raised its level. It looks on while the node has just started.
 const LEVEL_LOOKS: usize = 20;
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const FIRST_LEVEL: Duration = Duration::from_secs(2);
 const JUST_STARTED: Duration = Duration::from_secs(10);

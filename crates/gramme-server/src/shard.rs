@@ -72,6 +72,8 @@ async fn live(plan: Plan) {
     let cluster = service.cluster.clone();
     let links = Links::new(inbox.clone(), (index == 0).then(|| cluster.clone()));
     links.limit_queues(service.memory.budget.peer_queue_bytes());
+    let (overdue, put_back) = mpsc::unbounded_channel();
+    let relay = Relay::new(cluster.clone(), links.clone(), overdue);
     let env = TokioEnv::new(
         start,
         index,
@@ -79,6 +81,7 @@ async fn live(plan: Plan) {
         cluster.clone(),
         inbox.clone(),
         links.clone(),
+        relay.clone(),
         store,
         service.memory.clone(),
         metrics.clone(),
@@ -110,8 +113,6 @@ async fn live(plan: Plan) {
         }
     };
     spawn_local(node.clone().run());
-    let (overdue, put_back) = mpsc::unbounded_channel();
-    let relay = Relay::new(cluster.clone(), links.clone(), overdue);
     let peers = Peers::new(
         cluster,
         index,

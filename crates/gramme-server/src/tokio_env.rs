@@ -3,12 +3,15 @@
 //! Each shard has its own, and only the shard's thread uses it.
 
 use crate::inbox::Inbox;
-use crate::mailbox::Shards;
+use crate::mailbox::{Letter, Shards};
 use crate::memory::MemoryGauge;
 use crate::metrics::ShardMetrics;
-use crate::peers::{ClusterState, Links};
+use crate::peers::{ClusterState, Links, Relay};
 use crate::random::Random;
+use crate::script_timer;
 use crate::store::Store;
+use bytes::Bytes;
+use gramme_commands::script::Meter;
 use gramme_core::NodeId;
 use gramme_core::limits::BEGIN_WITHOUT_MS;
 use gramme_node::data_state::Hearsay;
@@ -30,6 +33,7 @@ pub(crate) struct TokioEnv {
     cluster: Arc<ClusterState>,
     inbox: Rc<Inbox>,
     links: Rc<Links>,
+    relay: Rc<Relay>,
     store: Store,
     memory: Arc<MemoryGauge>,
     metrics: Rc<ShardMetrics>,
@@ -46,6 +50,7 @@ impl TokioEnv {
         cluster: Arc<ClusterState>,
         inbox: Rc<Inbox>,
         links: Rc<Links>,
+        relay: Rc<Relay>,
         store: Store,
         memory: Arc<MemoryGauge>,
         metrics: Rc<ShardMetrics>,
@@ -57,6 +62,7 @@ impl TokioEnv {
             cluster,
             inbox,
             links,
+            relay,
             store,
             memory,
             metrics,
@@ -103,6 +109,36 @@ impl Runtime for TokioEnv {
 
     fn tell_shards(&self, fact: Fact) {
         self.shards.tell(&fact, Some(self.shard));
+    }
+
+    fn tell_shard(&self, shard: usize, fact: Fact) {
+        self.shards.post(shard, Letter::Event(Event::Fact(fact)));
+    }
+
+    fn yield_now(&self) -> Task {
+        Box::pin(tokio::task::yield_now())
+    }
+
+    fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {
+        if let Err(e) = std::thread::Builder::new().name("script".into()).spawn(work) {
+            tracing::warn!("a slow script is refused, since no thread can be started for it: {e}");
+        }
+    }
+
+    fn waits_for_threads(&self) -> bool {
+        false
+    }
+
+    fn script_meter(&self) -> Meter {
+        script_timer::start
+    }
+
+    fn publish(&self, channel: &Bytes, message: &Bytes) {
+        self.relay.publish_for_script(channel, message);
+    }
+
+    fn subscribers(&self, channel: &Bytes) -> u64 {
+        self.cluster.channels.receivers(channel)
     }
 
     fn engine(&self) -> &dyn AnyEngine {

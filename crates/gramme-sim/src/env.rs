@@ -102,13 +102,19 @@ impl Runtime for SimEnv {
     }
 
     fn tell_shards(&self, fact: Fact) {
-        if !self.is_alive() {
-            return;
-        }
-        for shard in (0..self.world.shards()).filter(|&shard| shard != self.shard) {
+        let others = (0..self.world.shards()).filter(|&shard| shard != self.shard);
+        others.for_each(|shard| self.tell_shard(shard, fact.clone()));
+    }
+
+    fn tell_shard(&self, shard: usize, fact: Fact) {
+        if self.is_alive() {
             let delay = self.world.hosts.borrow_mut()[self.host].shards[self.shard].chance.below(200_000);
-            self.world.tell_later(delay, self.host, self.boot, shard, fact.clone());
+            self.world.tell_later(delay, self.host, self.boot, shard, fact);
         }
+    }
+
+    fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {
+        std::thread::spawn(work);
     }
 
     fn engine(&self) -> &dyn AnyEngine {

@@ -364,7 +364,9 @@ pub const OWN_AUTHORITY: &[u8] = b"gramme-own-authority";
 pub const EXTENDS: u64 = 1;
 /// The feature of nodes that read frames of the kind [`Kind::PubSub`]. Others would skip them.
 pub const PUBSUB: u64 = 1 << 3;
-pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | NUMBERS;
+/// The feature of nodes that run Redis commands in rounds ([`crate::transact`]).
+pub const COMMANDS: u64 = 1 << 6;
+pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | NUMBERS | COMMANDS;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

@@ -14,6 +14,7 @@ pub mod peer;
 pub mod pubsub;
 pub mod refusal;
 pub mod resp;
+pub mod transact;
 
 pub use frame::{Frame, FrameReader, Kind, WireError};
 pub use message::{Acks, Body, Done, Entry, Expect, Failure, Message, Op, Put, Reason, Told};

@@ -93,6 +93,12 @@ impl Body {
             }
             Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => NUMBERS,
             Body::Request(PeerRequest::Fetch { .. } | PeerRequest::Watch { .. }) => NUMBERS,
+            Body::Request(
+                PeerRequest::Transact { .. }
+                | PeerRequest::Check { .. }
+                | PeerRequest::ReadPrimary { .. }
+                | PeerRequest::Set { .. },
+            ) => crate::hello::COMMANDS,
             _ => 0,
         }
     }

@@ -195,6 +195,16 @@ impl<'a> FrameWriter<'a> {
         }
     }
 
+    /// Appends a length of four bytes, and then what `write` writes.
+    pub(crate) fn nested(&mut self, write: impl FnOnce(&mut Self)) {
+        self.u32(0);
+        let (start, shared_bytes) = (self.out.len(), self.shared_bytes);
+        write(self);
+        let len = self.out.len() - start + self.shared_bytes - shared_bytes;
+        // A length that does not fit makes the frame too large anyway.
+        self.out[start - 4..start].copy_from_slice(&(len as u32).to_le_bytes());
+    }
+
     /// Appends what `write` writes with a writer of `gramme_core`.
     pub(crate) fn core(&mut self, write: impl FnOnce(&mut Writer)) {
         let mut w = Writer::with_capacity(CORE_BYTES);

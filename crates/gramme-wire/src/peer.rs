@@ -8,10 +8,12 @@
 //! and never panics.
 
 mod client;
+mod field;
 mod read;
 mod reconcile;
 mod source;
 mod tags;
+mod transact;
 mod write;
 
 use read::read_fields;

@@ -62,6 +62,10 @@ impl Budget {
         }
     }
 
+    pub(crate) fn with_visits_max(self, visits_max: usize) -> Budget {
+        Budget { visits_max, ..self }
+    }
+
     /// Returns the budget of one command that a script calls.
     pub(crate) fn for_script_call(&self, visits_max: usize) -> Budget {
         let reply_bytes_max = SCRIPT_MEMORY_BYTES_MAX;
@@ -191,8 +195,13 @@ impl Draft<'_> {
 
     /// Accounts for a change of a key that takes the place of another.
     pub(super) fn charge_replacement(&mut self, old: Option<&Change>, new_bytes: usize) {
-        self.pending.bytes -= old.map_or(0, Change::value_bytes);
+        // The old change may have been charged to another client.
+        self.pending.bytes = self.pending.bytes.saturating_sub(old.map_or(0, Change::value_bytes));
         _ = self.charge(new_bytes, 0);
+    }
+
+    pub(super) fn charge_message(&mut self, bytes: usize) {
+        _ = self.charge(bytes + size_of::<(bytes::Bytes, bytes::Bytes)>(), 0);
     }
 
     fn charge(&mut self, bytes: usize, elements: usize) -> Result<(), Exceeded> {

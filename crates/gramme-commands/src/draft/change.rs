@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Edits, To};
 use gramme_core::record::{Content, Sibling};
-use gramme_core::{Dot, NodeId, RequestId, Stamp};
-use gramme_wire::Reason;
+use gramme_core::{Clock, Context, Dot, Key, NodeId, RequestId, Stamp, counter};
+use gramme_wire::{Op, Put, Reason};
 
 /// The new content of a key.
 #[derive(Clone, Debug, PartialEq)]
@@ -59,6 +59,39 @@ impl Change {
                 .check_size()
                 .map_err(|too_large| Reason::Invalid(format!("{too_large}: remove some elements"))),
             Content::Tombstone | Content::Elements(_) => Ok(()),
+        }
+    }
+
+    /// Whether the key needs more room afterwards than for this value.
+    pub(crate) fn grows(&self, before: Option<&Sibling>) -> bool {
+        let bytes = |sibling: &Sibling| match &sibling.content {
+            Content::Tombstone => None,
+            Content::Value(value) => Some(value.len() as u64),
+            Content::Elements(elements) => Some(elements.bytes()),
+        };
+        bytes(&self.sibling) > before.and_then(bytes)
+    }
+
+    /// Returns the write that stores this change under the key's lock. `clock` covers what the commands have seen of the key.
+    pub fn into_put(self, key: Key, request: RequestId, clock: Clock) -> Put {
+        let Change { sibling, over, sum, edits, .. } = self;
+        let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
+        let op = match (edits, &sibling.content, sum, over) {
+            (Some((edits, expires)), ..) => Op::Edit { edits, sets_ttl: expires == Expires::Changed },
+            (None, Content::Tombstone, ..) => Op::Delete { collection: None },
+            (None, _, Some(Sum { by, expires }), _) => {
+                Op::Add { by, named: false, sets_ttl: expires, expected_sum: counter::whole(&value) }
+            }
+            (None, _, None, Over::Same(stamp)) => Op::SetTtl { stamp, value },
+            (None, content, None, _) => Op::from(content.clone()),
+        };
+        Put {
+            ttl_ms: Some(sibling.ttl_ms),
+            expires_ms: sibling.expires_ms().filter(|_| op.kept_stamp().is_none()),
+            content_type: sibling.content_type,
+            meta: sibling.meta.into_iter().filter(|(name, _)| !name.starts_with(b"\0")).collect(),
+            context: Some(Context { clock, ..Context::blind() }),
+            ..Put::with_op(key, op, request)
         }
     }
 

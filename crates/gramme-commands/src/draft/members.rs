@@ -64,7 +64,7 @@ impl Draft<'_> {
         let new = |list| Edits { kind, clears: false, list };
         let (over, edits, expires) = match before {
             None => (over_found, new(list), Expires::AsBefore),
-            Some(Change { edits: Some((mut edits, expires)), over, .. }) => {
+            Some(Change { edits: Some((mut edits, expires)), over, .. }) if edits.kind == kind => {
                 let relies = over_found != Over::Anything || matches!(over, Over::Elements(_));
                 let over = if relies && !edits.clears { Over::Unchanged } else { over };
                 edits.list.extend(list);

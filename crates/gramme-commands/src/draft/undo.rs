@@ -1,6 +1,6 @@
 //! Takes back the changes of a command that fails, and leaves those of earlier commands.
 
-use super::{Change, Draft, Pending};
+use super::{Budget, Change, Draft, Pending};
 use gramme_core::Key;
 use std::collections::BTreeMap;
 
@@ -9,18 +9,36 @@ pub(super) struct Checkpoint {
     /// For each key that has changed since, its change before that.
     before: BTreeMap<Key, Option<Change>>,
     pending: Pending,
+    messages: usize,
 }
 
 impl Draft<'_> {
     /// Sets a checkpoint. The caller must end it with [`Draft::undo`] or [`Draft::keep_changes`]. Checkpoints nest.
     pub(crate) fn begin_undo(&mut self) {
-        self.checkpoints.push(Checkpoint { before: BTreeMap::new(), pending: self.pending });
+        let (pending, messages) = (self.pending, self.messages.len());
+        self.checkpoints.push(Checkpoint { before: BTreeMap::new(), pending, messages });
+    }
+
+    /// Sets a checkpoint for commands that have a budget of their own, whatever earlier ones have written.
+    pub(crate) fn begin_alone(&mut self, budget: Budget) {
+        (self.budget, self.pending) = (budget, Pending::default());
+        self.begin_undo();
+    }
+
+    pub(crate) fn changed_since_checkpoint(&self) -> impl Iterator<Item = (&Key, &Change)> {
+        let keys = self.checkpoints.last().into_iter().flat_map(|checkpoint| checkpoint.before.keys());
+        keys.filter_map(|key| self.changes.get_key_value(key))
+    }
+
+    pub(crate) fn has_published_since_checkpoint(&self) -> bool {
+        self.checkpoints.last().is_some_and(|checkpoint| self.messages.len() > checkpoint.messages)
     }
 
     /// Returns to the last checkpoint.
     pub(crate) fn undo(&mut self) {
         let checkpoint = self.checkpoints.pop().expect("the caller has set a checkpoint");
         self.pending = checkpoint.pending;
+        self.messages.truncate(checkpoint.messages);
         for (key, before) in checkpoint.before {
             match before {
                 Some(change) => self.changes.insert(key, change),

@@ -46,7 +46,7 @@ impl Draft<'_> {
         self.value_of(key.as_ref())
     }
 
-    fn value_of(&self, key: Option<&Key>) -> Current<'_> {
+    pub(super) fn value_of(&self, key: Option<&Key>) -> Current<'_> {
         let changed = key.and_then(|key| self.changes.get(key)).map(|change| &change.sibling);
         Current::new(changed.or_else(|| self.found.get(key?)?.as_ref()), self.now_ms)
     }

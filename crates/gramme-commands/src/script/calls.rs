@@ -37,6 +37,7 @@ impl Rules {
                 let ms = draft.now_ms();
                 return Ok(Reply::texts([(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()]));
             }
+            _ if entry.name == "publish" => return self.publish(draft, words),
             _ if entry.name == "keys" && self.declared_only.is_some() => return Err(Abort::UndeclaredKey),
             _ if entry.name == "keys" => return self.list(draft, &words[1]),
             _ => return refuse(entry.name),
@@ -67,7 +68,7 @@ impl Rules {
         let inner = draft.budget.for_script_call(draft.script_limits.visits_max);
         let outer = std::mem::replace(&mut draft.budget, inner);
         // If a key has not been read yet, the reply does not matter: the script will run again.
-        let reply = draft.within(command).unwrap_or(Reply::Null);
+        let reply = draft.within(command).or_else(|| draft.reads_later().then_some(Reply::Null));
         match std::mem::replace(&mut draft.budget, outer).exceeded() {
             Some(limit) => {
                 if let Exceeded::Visits(_) = limit {
@@ -75,8 +76,19 @@ impl Rules {
                 }
                 Err(failed(name, limit))
             }
-            None => Ok(reply),
+            None => reply.ok_or_else(|| failed(name, "a key cannot be read")),
         }
+    }
+
+    fn publish(&self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
+        if self.reads_only {
+            return Ok(Reply::err("Write commands are not allowed from read-only scripts."));
+        }
+        if !draft.may_publish {
+            return Err(failed("publish", "the user needs the permission to publish on all channels"));
+        }
+        let subscribers = draft.publish(&words[1], &words[2]);
+        subscribers.map_or_else(|| refuse("publish"), |count| Ok(Reply::Integer(count as i64)))
     }
 
     /// Answers KEYS from a listing that the door has made, with the changes of the draft.

@@ -15,6 +15,12 @@ pub type Timer = Box<dyn FnMut() -> bool>;
 /// Starts a timer for so many milliseconds.
 pub type Meter = fn(u64) -> Timer;
 
+/// Starts a timer that counts checks, so that a script takes the same time in every run of the simulator.
+pub fn count_checks(time_ms: u64) -> Timer {
+    let mut checks = 0..time_ms * CHECKS_PER_MS;
+    Box::new(move || checks.next().is_none())
+}
+
 thread_local! {
     static TIMER: RefCell<Option<Timer>> = const { RefCell::new(None) };
     /// The size of the heap at the last check; `None` once the script is checked more often.
@@ -109,6 +115,7 @@ fn check_every(lua: &Lua, instructions: u32) -> mlua::Result<()> {
     lua.set_global_hook(triggers, |lua, _| check(lua).map(|()| VmState::Continue))
 }
 
+const CHECKS_PER_MS: u64 = 100;
 /// The instructions between two checks.
 const INSTRUCTIONS: u32 = 100;
 /// One instruction that joins, compares or parses long strings takes milliseconds. So a script that may have such strings is checked

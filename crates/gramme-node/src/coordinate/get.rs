@@ -37,15 +37,31 @@ pub(crate) async fn get(
     get: Get,
     deadline: Mono,
 ) -> Result<Got, Failure> {
+    get_with(node, partition, get, None, deadline).await
+}
+
+/// Like [`get`], but waits for the answer of `primary` whatever the others say.
+pub(super) async fn get_with(
+    node: &Node,
+    partition: PartitionId,
+    get: Get,
+    primary: Option<NodeId>,
+    deadline: Mono,
+) -> Result<Got, Failure> {
     let began = node.0.env.now();
-    Reading::begin(node, partition, get, deadline)?.finish(began).await
+    Reading::begin(node, partition, get, primary, deadline)?.finish(began).await
 }
 
 /// Goes on with a get that took the plain way until now.
-pub(super) async fn go_on(node: &Node, get: Get, left: Left) -> Result<Got, Failure> {
+pub(super) async fn go_on(
+    node: &Node,
+    get: Get,
+    primary: Option<NodeId>,
+    left: Left,
+) -> Result<Got, Failure> {
     let Left { open, gather } = left;
     let mut reading = Reading::new(node, open.partition, get, gather)?;
-    reading.live = open.live;
+    (reading.live, reading.primary) = (open.live, primary.map(Primary::Awaited));
     if let What::Get(own) = open.what {
         reading.have = own.encoded.clone();
     }
@@ -60,6 +76,7 @@ struct Reading {
     live: Rc<Live>,
     get: Get,
     partition: PartitionId,
+    primary: Option<Primary>,
     /// How the bucket shows siblings.
     mode: Mode,
     /// The record that this node told the homes it holds; empty if it told them none.
@@ -94,8 +111,19 @@ struct Reading {
 
 impl Reading {
     /// Asks as many replicas as the read needs.
-    fn begin(node: &Node, partition: PartitionId, get: Get, deadline: Mono) -> Result<Reading, Failure> {
+    fn begin(
+        node: &Node,
+        partition: PartitionId,
+        get: Get,
+        primary: Option<NodeId>,
+        deadline: Mono,
+    ) -> Result<Reading, Failure> {
         let mut reading = Reading::new(node, partition, get, node.0.routes.open(partition, deadline))?;
+        if let Some(primary) = primary {
+            reading.primary = Some(Primary::Awaited(primary));
+            reading.not_asked.retain(|&id| id != primary);
+            reading.not_asked.push_front(primary);
+        }
         for _ in 0..reading.quorum.need() {
             reading.ask_next();
         }
@@ -122,6 +150,7 @@ impl Reading {
             live: node.live(),
             get,
             partition,
+            primary: None,
             mode: settings.mode,
             have: Bytes::new(),
             row,
@@ -178,7 +207,13 @@ impl Reading {
             if self.fetch_elements().await {
                 return Ok(fastest);
             }
-            *self = Reading::begin(&self.node, self.partition, self.get.clone(), self.gather.deadline())?;
+            *self = Reading::begin(
+                &self.node,
+                self.partition,
+                self.get.clone(),
+                self.primary.map(Primary::node),
+                self.gather.deadline(),
+            )?;
             self.explain.line(|| "the elements of a large collection did not come: read again".to_string());
         }
         Err(self.failure())
@@ -189,6 +224,9 @@ impl Reading {
         loop {
             if self.is_enough() {
                 return Ok(self.fastest);
+            }
+            if self.lacks_primary() {
+                return Err(Failure::not_applied(Reason::Locked));
             }
             // The only home cannot read its record. An answer from the fallbacks' hints alone would look like the whole
             // record.
@@ -207,7 +245,28 @@ impl Reading {
 
     fn is_enough(&self) -> bool {
         let found = !self.merged.is_empty();
-        self.quorum.verdict() == Verdict::Reached && (found || self.complete_home) && self.session_holds()
+        let has_primary = matches!(self.primary, None | Some(Primary::Answered(_)));
+        self.quorum.verdict() == Verdict::Reached
+            && (found || self.complete_home)
+            && self.session_holds()
+            && has_primary
+    }
+
+    /// Whether the primary has refused, or has gone silent.
+    fn lacks_primary(&self) -> bool {
+        match self.primary {
+            Some(Primary::Awaited(primary)) => self.node.is_silent(primary),
+            Some(Primary::Failed(_)) => true,
+            None | Some(Primary::Answered(_)) => false,
+        }
+    }
+
+    /// Notes whether a replica has given its record. This node does without its own if it cannot read it.
+    fn note_primary(&mut self, from: NodeId, has_answered: bool) {
+        if self.primary == Some(Primary::Awaited(from)) {
+            let is_done = has_answered || from == self.node.id();
+            self.primary = Some(if is_done { Primary::Answered(from) } else { Primary::Failed(from) });
+        }
     }
 
     /// Whether the answers show a client everything that its `min` context covers. Homes remove tombstones, so the
@@ -247,7 +306,14 @@ impl Reading {
             local::read_here(&self.node, self.partition, &self.get.key, self.gather.ask_here(replica));
         } else {
             let base = self.node.0.store.base(&self.row).map(|elements| elements.checksum());
-            self.gather.ask(replica, PeerRequest::Read { key: self.get.key.clone(), have: None, base });
+            let (key, have) = (self.get.key.clone(), None);
+            self.gather.ask(
+                replica,
+                match self.primary == Some(Primary::Awaited(replica)) {
+                    true => PeerRequest::ReadPrimary { key, have, base },
+                    false => PeerRequest::Read { key, have, base },
+                },
+            );
         }
     }
 
@@ -307,6 +373,9 @@ impl Reading {
         let reached = self.quorum.verdict() == Verdict::Reached;
         let reason = match () {
             () if self.damaged => Reason::Damaged,
+            () if matches!(self.primary, Some(Primary::Awaited(id)) if id != self.node.id()) => {
+                Reason::Locked
+            }
             () if reached && !self.session_holds() => Reason::Stale,
             () if self.incomplete > 0 => Reason::Unproven(self.incomplete),
             () => self.out_of_memory.take().unwrap_or(Reason::Unavailable),
@@ -318,6 +387,21 @@ impl Reading {
             explain: self.explain.take(),
             ..Failure::not_applied(reason)
         }
+    }
+}
+
+/// The node whose answer a Redis command needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Primary {
+    Awaited(NodeId),
+    Answered(NodeId),
+    Failed(NodeId),
+}
+
+impl Primary {
+    fn node(self) -> NodeId {
+        let (Primary::Awaited(node) | Primary::Answered(node) | Primary::Failed(node)) = self;
+        node
     }
 }
 

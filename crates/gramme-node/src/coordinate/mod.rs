@@ -13,6 +13,7 @@ mod get;
 mod list;
 mod locate;
 mod plain;
+mod primary;
 mod put;
 mod quorums;
 mod repair;
@@ -24,8 +25,9 @@ mod watch;
 pub(crate) use copy::copy;
 pub(crate) use list::list;
 pub(crate) use locate::locate;
-pub(crate) use plain::{answered, get, lost, put as plain_put, watch_for_ever};
-pub(crate) use put::{Rest, bury, put_here, unite};
+pub(crate) use plain::{answered, get, get_with, lost, put as plain_put, watch_for_ever};
+pub(crate) use primary::{Begun, begin_as_primary, can_reach_w, read_into_own_copy};
+pub(crate) use put::{Origin, Rest, bury, put_here, unite};
 pub(crate) use restore::restore;
 pub(crate) use watch::{watch, watch_here};
 
@@ -46,7 +48,7 @@ const OVERDUE: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
 
 /// Returns the result of `work`, or `None` if `work` is not finished at the deadline. The unfinished work is then
 /// dropped.
-async fn within<T>(node: &Node, deadline: Mono, work: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn within<T>(node: &Node, deadline: Mono, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     // Polls once without a timer, since most work is finished at once.
     if let Poll::Ready(done) = poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await {

@@ -16,14 +16,15 @@
 mod get;
 mod put;
 
-pub(crate) use get::get;
+pub(crate) use get::{get, get_with};
 pub(crate) use put::put;
+pub(super) use put::{PlainPut, begin_put};
 
 use crate::coordinate::OVERDUE;
 use crate::coordinate::get::HEDGE_BURST;
 use crate::coordinate::spread::FILL_SEATS;
 use crate::env::Mono;
-use crate::peers::{Answer, Detector, Gather, Question, could_not};
+use crate::peers::{Answer, Detector, Gather, Question, could_not, question_of};
 use crate::request::Health;
 use crate::shard::Node;
 use crate::shard::state::{Asked, Open, PEERS_MAX, Stage, What};
@@ -143,13 +144,13 @@ fn ask(
     number: u64,
     (partition, now, deadline): (PartitionId, Mono, Mono),
     asked: [Option<Asked>; PEERS_MAX],
-    question: impl Fn() -> PeerRequest,
+    question: impl Fn(NodeId) -> PeerRequest,
 ) {
     let remaining_us = u32::try_from(deadline.since(now).as_micros()).unwrap_or(u32::MAX);
     let mut unsent = Vec::new();
     for Asked { peer, .. } in asked.into_iter().flatten() {
-        let body = question();
-        let kind = if matches!(body, PeerRequest::Read { .. }) { Question::Read } else { Question::Merge };
+        let body = question(peer);
+        let kind = question_of(&body);
         let message =
             Message { correlation: number, partition, remaining_us, sent_ns: now.0, body: body.into() };
         if node.0.env.send(peer, message) {

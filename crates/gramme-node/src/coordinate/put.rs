@@ -16,7 +16,7 @@ use crate::coordinate::{condition, within};
 use crate::env::Mono;
 use crate::peers::{Came, merge_reply};
 use crate::probe::Operation;
-use crate::replica::{Keeping, Minted, Replica};
+use crate::replica::{Decided, Keeping, Minted, Replica};
 use crate::request::{Get, Health};
 use crate::shard::state::{Open, Written};
 use crate::shard::{Node, local};
@@ -39,13 +39,32 @@ pub(crate) async fn put_here(
     deadline: Mono,
 ) -> (Result<Done, Failure>, Rest) {
     let began = node.0.env.now();
-    let (result, rest) = match begin(node, partition, put, came, deadline).await {
+    let (result, rest) = match begin(node, partition, put, Origin::Client(came), deadline).await {
         Ok(mut writing) => (writing.until_reached().await, Rest(Some(writing))),
         Err(failure) => (Err(failure), Rest::nothing()),
     };
     let took = node.0.env.now().since(began);
     node.coordinated(Operation::Put, took, result.is_ok());
     (result, rest)
+}
+
+/// Where a put comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin {
+    Client(Came),
+    /// A round that holds the key's lock, and has read the key.
+    Round(Decided),
+}
+
+impl Origin {
+    pub(super) fn decided(self) -> Option<Decided> {
+        if let Origin::Round(decided) = self { Some(decided) } else { None }
+    }
+
+    /// See [`in_time`]. The change of a round has its stamp already, so it hides nothing however late it comes.
+    pub(super) fn in_time(self, node: &Node, deadline: Mono) -> Result<(), Reason> {
+        if let Origin::Client(came) = self { in_time(node, came, deadline) } else { Ok(()) }
+    }
 }
 
 /// The work that remains of a put after the client has its answer.
@@ -68,16 +87,24 @@ impl Rest {
 /// Goes on with a put that took the plain way until now. The put ends even if the client goes.
 pub(super) async fn go_on(node: &Node, left: Left) -> Result<Done, Failure> {
     let began = left.open.began;
+    spawn(node, Writing::go_on(node, left), began).await
+}
+
+/// Finishes a put on a task of its own, and returns its future result.
+pub(super) fn spawn(
+    node: &Node,
+    mut writing: Writing,
+    began: Mono,
+) -> impl Future<Output = Result<Done, Failure>> + use<> {
     let (answer, answered) = oneshot::channel();
     node.spawn("put", async move |node| {
-        let mut writing = Writing::go_on(&node, left);
         let result = writing.until_reached().await;
         node.coordinated(Operation::Put, node.0.env.now().since(began), result.is_ok());
         // Fails if the client has disconnected.
         let _ = answer.send(result);
         writing.collect_late().await;
     });
-    answered.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable)))
+    async { answered.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable))) }
 }
 
 /// Collects the late answers to a put that took the plain way until now.
@@ -86,26 +113,40 @@ pub(super) async fn finish(node: &Node, left: Left) {
 }
 
 /// Checks a put, appends its record here and sends it to the other homes. If this fails, nothing was written.
-async fn begin(
+pub(super) async fn begin(
     node: &Node,
     partition: PartitionId,
     put: &mut Put,
-    came: Came,
+    origin: Origin,
     deadline: Mono,
 ) -> Result<Writing, Failure> {
     let refuse = Failure::not_applied;
     let settings = node.settings(put.key.bucket());
-    in_time(node, came, deadline).map_err(refuse)?;
+    origin.in_time(node, deadline).map_err(refuse)?;
     let need = check(node, put, &settings).map_err(refuse)?;
-    within_reach(node, partition, need, put.pw.into()).map_err(refuse)?;
+    let is_from_client = origin.decided().is_none();
+    if is_from_client {
+        within_reach(node, partition, need, put.pw.into()).map_err(refuse)?;
+    }
     let own = OwnCopy::of(node, partition, put).await.map_err(refuse)?;
     let mut explain = Explain::new(node, put.explain);
-    let found = match put.reads_first() {
+    let found = match put.reads_first() && is_from_client {
         true => Some(as_expected(node, &own, put, deadline, &mut explain).await?),
         false => prepare(node, &own, put, settings.mode, deadline, &mut explain).await?,
     };
     put.key = put.key.detached();
-    let minting = own.replica.put(put, found, &settings, &own.hint_for, || in_time(node, came, deadline));
+    let minting = async {
+        // A write that depends on what the key holds must not fall between the read and the commit of a round.
+        let needs_lock = is_from_client && put.needs_first_home() && settings.mode == Mode::Lww;
+        let _lock = if needs_lock {
+            Some(node.lock_locally(partition, &put.key, node.next_stamp()).await)
+        } else {
+            None
+        };
+        own.replica
+            .put(put, found, &settings, &own.hint_for, origin.decided(), || origin.in_time(node, deadline))
+            .await
+    };
     let minted = within(node, deadline, minting).await.unwrap_or(Err(Reason::TooLate)).map_err(refuse)?;
     explain.line(|| format!("minted {} here, {} sibling(s)", minted.dot, minted.siblings));
     let need = Need { nodes: need, homes: put.pw as usize };
@@ -226,7 +267,12 @@ pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result
 /// Refuses a write if too few nodes are within reach. Otherwise this node alone would store the write, while its client
 /// retries it at another node. When the network is whole again, this second copy would show up as a sibling of whatever
 /// has replaced the write.
-fn within_reach(node: &Node, partition: PartitionId, need: usize, homes: usize) -> Result<(), Reason> {
+pub(super) fn within_reach(
+    node: &Node,
+    partition: PartitionId,
+    need: usize,
+    homes: usize,
+) -> Result<(), Reason> {
     let is_there = |id: &&NodeId| node.health(**id) != Health::Down;
     let live = node.live();
     let there = live.members().iter().filter(is_there).count();
@@ -315,7 +361,7 @@ async fn as_expected(
 }
 
 /// A put whose record is in the local store and on its way to the other homes.
-struct Writing {
+pub(super) struct Writing {
     minted: Minted,
     spread: Spread,
     /// When the client's request times out. This node asks fallbacks for a little longer.

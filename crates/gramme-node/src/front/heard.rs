@@ -8,6 +8,7 @@ use crate::heal::exchange::{self, refill};
 use crate::heal::{handoff, trees};
 use crate::ring::{bucket_gossip, cluster_gossip, commit, install, steps};
 use crate::shard::Node;
+use crate::transact;
 use gramme_core::NodeId;
 use gramme_core::limits::FREEZE_MS;
 use gramme_wire::{Body, Message, PeerReply};
@@ -19,6 +20,7 @@ impl Node {
             Event::Message { from, connection, message } => self.take_message(from, connection, message),
             Event::PeerUp(peer) => {
                 self.0.detector.borrow_mut().connected(peer, self.0.env.now());
+                transact::connected(self, peer);
                 self.ask_clock(peer);
                 if self.sees_most() {
                     self.0.shunned.set(false);
@@ -37,6 +39,7 @@ impl Node {
                 self.0.env.clocks().disconnected(peer);
                 coordinate::lost(self, peer);
                 self.0.routes.lost(peer);
+                transact::disconnected(self, peer);
                 exchange::disconnected(self, peer);
                 self.0.cluster.agreeing.borrow_mut().remove(&peer);
             }
@@ -53,6 +56,10 @@ impl Node {
                 cluster_gossip::greet(self, peer)
             }
             Event::Fact(Fact::Differs(_)) => {}
+            Event::Fact(Fact::Stopped(peer)) => transact::stopped(self, peer),
+            Event::Fact(Fact::Transact(letter)) => {
+                transact::receive(self, letter.from, letter.message, letter.deadline)
+            }
             Event::Fact(Fact::Removed) => {
                 self.0.shunned.set(!self.sees_most());
             }
@@ -72,6 +79,7 @@ impl Node {
                 exchange::answered(self, from, correlation, compared);
             }
             Body::Reply(reply) => {
+                transact::replied(self, from);
                 if let Some(reply) = coordinate::answered(self, from, correlation, reply, now) {
                     self.0.routes.answered(from, correlation, reply);
                 }
@@ -94,6 +102,7 @@ impl Node {
             self.look_around(env.now().since(due));
             self.admission().beat(self.queues_percent());
             self.ping_the_quiet();
+            transact::give_up_the_quiet(&self);
             self.keep_time();
             install::report(&self);
         }

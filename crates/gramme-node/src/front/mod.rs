@@ -20,9 +20,12 @@ use crate::peers::Came;
 use crate::request::{Call, Request, Response};
 use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
 use crate::ring::{upgrade, users};
+use crate::shard::state::Guard;
 use crate::shard::{Node, Options};
+use crate::transact;
 use gramme_core::PartitionId;
 use gramme_storage::EngineError;
+use gramme_wire::transact::{Ran, Run};
 use gramme_wire::{Done, Failure, PeerReply, Put, Reason};
 use std::pin::Pin;
 use std::time::Duration;
@@ -58,6 +61,7 @@ impl Node {
     async fn serve_for_ever(self) {
         self.0.env.spawn("pulse", self.clone().beat_for_ever());
         self.0.env.spawn("plain requests", coordinate::watch_for_ever(self.clone()));
+        self.0.env.spawn("rounds", transact::tick_forever(self.clone()));
         self.0.env.spawn("handoff", handoff::for_ever(self.clone()));
         self.0.env.spawn("layouts", install::for_ever(self.clone()));
         self.0.env.spawn("hand over", leave::for_ever(self.clone()));
@@ -110,6 +114,16 @@ impl Node {
                 let came = Came::from_client(self.0.env.now(), call.emptied);
                 Response::Done(Box::new(self.put(partition, *put, came, deadline).await?))
             }
+            Request::GetString(get) => {
+                let partition = call.partition.unwrap_or_else(|| self.partition_of(&get.key));
+                Response::Reply(transact::get(self, partition, get, deadline).await?)
+            }
+            Request::SetString(put) => {
+                let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
+                let came = Came::from_client(self.0.env.now(), call.emptied);
+                Response::Reply(transact::set(self, partition, *put, came, deadline).await?)
+            }
+            Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.emptied, None).await?)),
             Request::List(page) => {
                 let listed =
                     self.task("list", async move |node| coordinate::list(node, page, deadline).await);
@@ -187,6 +201,20 @@ impl Node {
         })
     }
 
+    /// Has Redis commands run, for a client of this shard. For `emptied` see [`Call::emptied`].
+    pub fn submit(
+        &self,
+        run: Run,
+        emptied: Option<Mono>,
+        guard: Option<Guard>,
+    ) -> Pending<Result<Ran, Failure>> {
+        let node = self.clone();
+        Box::pin(async move {
+            node.admit().map_err(Failure::not_applied)?;
+            transact::submit(&node, run, Came::from_client(node.0.env.now(), emptied), guard).await
+        })
+    }
+
     fn ring(&self) -> Response {
         Response::Ring(Box::new(ring::status::status(self)))
     }
@@ -250,6 +278,8 @@ impl Node {
     }
 
     async fn finish(&self) {
+        self.finish_calls().await;
+        transact::finish_locks(self).await;
         self.finish_calls().await;
         trees::checkpoint_all(self);
         // A broken store has nothing left to make durable, and has already reported that it is broken.

@@ -12,8 +12,11 @@ use crate::probe::Probe;
 use crate::ring::{bucket_gossip, cluster_gossip, commit, steps};
 use crate::shard::local::{holds, merge_here, read, rows_here, stored, take_over};
 use crate::shard::{Node, fetch, now_or_later};
+use crate::transact;
 use gramme_core::limits::SERVED_MAX;
+use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId};
+use gramme_wire::transact::Transact;
 use gramme_wire::{Digest, Message, PeerReply, PeerRequest, PullOf, Put, Reason, TreeRoot};
 use std::sync::Arc;
 
@@ -33,8 +36,19 @@ pub(crate) fn serve(
     };
     match request {
         // The node has answered the first copy of this message, or will.
-        PeerRequest::Forward { .. } if !node.0.once.borrow_mut().is_first(from, correlation) => {}
+        _ if is_for_once(&request) && !node.0.once.borrow_mut().is_first(from, correlation) => {}
+        PeerRequest::Transact { shard, message } => {
+            transact::receive(node, Address { node: from, shard }, *message, deadline)
+        }
+        PeerRequest::Check { keys } => answer(PeerReply::Checked {
+            latest: keys.iter().map(|key| transact::latest(node, key)).collect(),
+        }),
+        PeerRequest::ReadPrimary { key, have, base } if node.may_read_unlocked(partition, &key) => {
+            serve(node, from, correlation, partition, PeerRequest::Read { key, have, base }, deadline)
+        }
+        PeerRequest::ReadPrimary { .. } => answer(refused(Reason::Locked)),
         PeerRequest::Read { .. }
+        | PeerRequest::Set { .. }
         | PeerRequest::Forward { .. }
         | PeerRequest::List { .. }
         | PeerRequest::Copy { .. }
@@ -73,6 +87,13 @@ pub(crate) fn serve(
         PeerRequest::Forward { put } => {
             let came = Came { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from) };
             forward(node, partition, *put, came, deadline, answer);
+        }
+        PeerRequest::Set { put } => {
+            let came = Came { at: node.0.env.now(), sent_after: node.0.transit.borrow().sent_after(from) };
+            later(node, "set", answer, async move |node| {
+                node.admit()?;
+                Ok(transact::set_for_peer(node, partition, *put, came).await)
+            })
         }
         PeerRequest::Watch { key, tag } => node.spawn("watch", async move |node| {
             let tag = watch_here(&node, partition, &key, tag, deadline).await;
@@ -141,6 +162,14 @@ pub(crate) fn serve(
             })
         }
         PeerRequest::AuditDone => roots::done(node, partition, from),
+    }
+}
+
+/// Whether a request must have no effect if the network delivers it a second time.
+fn is_for_once(request: &PeerRequest) -> bool {
+    match request {
+        PeerRequest::Transact { message, .. } => matches!(**message, Transact::Commit(_)),
+        _ => matches!(request, PeerRequest::Forward { .. } | PeerRequest::Set { .. }),
     }
 }
 

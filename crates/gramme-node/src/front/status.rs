@@ -46,6 +46,7 @@ impl Node {
             tombstones: inner.homes.borrow().values().map(|replica| replica.due().tombstones()).sum(),
             reclaim_blocked_by: reclaim::all_blocked_by(self),
             holes: inner.holes.count(),
+            locks: inner.locks.table.borrow().len(),
             conflicts: conflicts(self),
             busy: busy(self),
             audits: repair::audits(self),

@@ -159,6 +159,18 @@ impl Routes {
         self.env.send(peer, self.message(self.none, partition, request, deadline))
     }
 
+    /// Like [`Routes::tell`], under a number of its own, by which the receiver recognises a second copy.
+    pub(crate) fn tell_once(
+        &self,
+        peer: NodeId,
+        partition: PartitionId,
+        request: PeerRequest,
+        deadline: Mono,
+    ) -> bool {
+        let correlation = self.next.replace(self.next.get() + 1);
+        self.env.send(peer, self.message(correlation, partition, request, deadline))
+    }
+
     /// Sends a question and returns its correlation number, by which the caller recognises the answer; `None` if the
     /// question could not be sent.
     pub(crate) fn announce(&self, peer: NodeId, request: PeerRequest, deadline: Mono) -> Option<u64> {
@@ -321,18 +333,26 @@ impl Gather {
 
     /// See [`Gather::next`].
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>, until: Mono) -> Poll<Step> {
+        if let Poll::Ready(step) = self.poll_answer(cx) {
+            return Poll::Ready(step);
+        }
+        let news = self.route.heeds_silence.get() && !self.route.silent.borrow().is_empty();
+        if news && !self.route.knows_of_silence.replace(true) {
+            return Poll::Ready(Step::Time);
+        }
+        self.poll_time(cx, until).map(|()| Step::Time)
+    }
+
+    /// Ready with the next answer, or when no peer is left to answer, however long that takes.
+    pub(crate) fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         if let Some((peer, answer)) = self.route.answers.borrow_mut().pop_front() {
             return Poll::Ready(Step::Answer(peer, answer));
         }
         if self.route.waiting.borrow().is_empty() {
             return Poll::Ready(Step::Exhausted);
         }
-        let news = self.route.heeds_silence.get() && !self.route.silent.borrow().is_empty();
-        if news && !self.route.knows_of_silence.replace(true) {
-            return Poll::Ready(Step::Time);
-        }
         self.route.signal.register(cx);
-        self.poll_time(cx, until).map(|()| Step::Time)
+        Poll::Pending
     }
 
     /// Ready once `until`, or the deadline, has come.
@@ -361,9 +381,11 @@ impl Drop for Gather {
     }
 }
 
-fn question_of(request: &PeerRequest) -> Question {
+pub(crate) fn question_of(request: &PeerRequest) -> Question {
     match request {
-        PeerRequest::Read { .. } => Question::Read,
+        PeerRequest::Read { .. } | PeerRequest::ReadPrimary { .. } | PeerRequest::Check { .. } => {
+            Question::Read
+        }
         PeerRequest::Merge { .. } => Question::Merge,
         PeerRequest::Ping => Question::Ping,
         _ => Question::Long,

@@ -5,6 +5,7 @@
 //! detector  judges which peers answer, how fast, and which to ask last or not at all
 //! transit   measures how long a message waited on its way, and shortens its remaining time by as much
 //! once      takes a forwarded put only once
+//! reach     judges which peers a shard goes on without, when it chooses primaries
 //! pulse     notices when this node itself stood still
 //! ```
 
@@ -12,12 +13,14 @@ mod detector;
 mod fan_out;
 mod once;
 mod pulse;
+mod reach;
 mod transit;
 
 pub(crate) use detector::{Detector, Question};
-pub(crate) use fan_out::{Answer, Gather, Routes, Step, could_not};
+pub(crate) use fan_out::{Answer, Gather, Routes, Step, could_not, question_of};
 pub(crate) use once::Once;
 pub(crate) use pulse::{Came, Pulse};
+pub(crate) use reach::{REDIAL, Reach};
 pub(crate) use transit::Transit;
 
 use crate::store::disk;

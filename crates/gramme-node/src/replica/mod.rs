@@ -44,7 +44,7 @@ pub(crate) use ended::{EndedByPartition, EndedIncarnations, beyond};
 pub(crate) use hint_store::{HintStore, Keeping};
 pub(crate) use hints::HintStores;
 pub(crate) use merge::{Merged, receive};
-pub(crate) use put::Minted;
+pub(crate) use put::{Decided, Minted};
 pub(crate) use reclaim::Look;
 pub(crate) use sent::Sent;
 pub(crate) use trees::Trees;

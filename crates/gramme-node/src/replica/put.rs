@@ -37,6 +37,16 @@ pub(crate) struct Minted {
     pub(crate) number: Option<i64>,
 }
 
+/// What the executor of a round has decided about a write.
+#[derive(Clone, Copy)]
+pub(crate) struct Decided {
+    pub(crate) stamp: Stamp,
+    /// The time at which its commands ran.
+    pub(crate) now_ms: u64,
+    /// Whether the record has the write already.
+    pub(crate) is_stored: bool,
+}
+
 impl Replica {
     /// Coordinates a write: gives it a new dot, removes the siblings that its context covers, and adds the result to
     /// the batch being filled.
@@ -56,6 +66,7 @@ impl Replica {
         found: Option<Context>,
         settings: &BucketSettings,
         hint_for: &[NodeId],
+        decided: Option<Decided>,
         may: impl FnOnce() -> Result<(), Reason>,
     ) -> Result<Minted, Reason> {
         self.check_room()?;
@@ -69,8 +80,12 @@ impl Replica {
         let is_lost = matches!(stored, Err(EngineError::Corrupt(_))) && self.alone.get();
         let local =
             if is_lost { self.give_up(&row).await? } else { stored.map_err(|cause| self.refusal(cause))? };
-        let now_ms = self.env.time_ms();
-        if let Some(minted) = self.adopt(put, &row, &local, now_ms) {
+        let now_ms = decided.map_or_else(|| self.env.time_ms(), |decided| decided.now_ms);
+        let adopted = match decided {
+            None => self.adopt(put, &row, &local, now_ms),
+            Some(decided) => decided.is_stored.then(|| self.as_stored(put, &row, &local, Dot::default())),
+        };
+        if let Some(minted) = adopted {
             self.env.probe(Probe::RetryAdopted);
             return Ok(minted);
         }
@@ -85,7 +100,8 @@ impl Replica {
         if seen.is_some_and(|seen| !self.knows(local.record(), seen)) {
             return Err(Reason::Stale);
         }
-        let stamp = put.op.kept_stamp().unwrap_or_else(|| self.hlc.borrow_mut().next(now_ms));
+        let stamp = put.op.kept_stamp().or(decided.map(|decided| decided.stamp));
+        let stamp = stamp.unwrap_or_else(|| self.hlc.borrow_mut().next(now_ms));
         let write = PendingWrite {
             put,
             stored: local.record(),
@@ -195,11 +211,16 @@ impl Replica {
         let name = matches!(put.op, Op::Add { named: true, .. }).then_some(put.request);
         let number = name.and_then(|name| counter::counted(local.record(), name, now_ms));
         let dot = if number.is_some() { Dot::default() } else { put.made_in(local.record())? };
+        Some(Minted { number, ..self.as_stored(put, row, local, dot) })
+    }
+
+    /// Returns the result of a put that the record has already.
+    fn as_stored(&self, put: &Put, row: &Bytes, local: &StoredRecord, dot: Dot) -> Minted {
         let saw = put.context.clone().unwrap_or_default();
         let record = local.record();
         let (context, siblings) = (self.context_after(&saw, record, dot), record.siblings().len());
         let (sent, batch) = (Sent::as_it_is(local.encoded.clone()), self.store.batch_of(row));
-        Some(Minted { dot, batch, sent, element_bytes: local.element_bytes(), context, siblings, number })
+        Minted { dot, batch, sent, element_bytes: local.element_bytes(), context, siblings, number: None }
     }
 
     /// Returns the client's context after a write, which left `record`. `saw` is the context of the write: the client's,

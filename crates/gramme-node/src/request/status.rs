@@ -54,6 +54,8 @@ pub struct Status {
     /// The number of holes that crashes have left in the seen clocks of home replicas here, at most one for each
     /// ended incarnation in a partition. Tombstones above a hole stay until the homes have closed it.
     pub holes: usize,
+    /// The number of keys that Redis commands have locked.
+    pub locks: usize,
     /// How long ago this shard's home partitions were audited.
     pub audits: AuditsStatus,
     /// The buckets with keys that have several values, in order of name. Of the homes of a key only the first that is up

@@ -20,6 +20,7 @@ use gramme_core::change::{Chain, Progress, Stand, Step, catch_up, stand};
 use gramme_core::gossip::{Gossip, Name, NodeFact};
 use gramme_core::paxos::Decree;
 use gramme_core::{NodeId, Stamp};
+use gramme_wire::hello::COMMANDS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -178,7 +179,12 @@ pub(crate) fn tell_outside(node: &Node) {
         Some((id, Peer { name, address }))
     };
     let unheard = node.0.cluster.unheard(live.newest());
+    let lacks_rounds = |&id: &NodeId| {
+        let fact = facts.get(&Name::Node(id)).and_then(|entry| NodeFact::read(entry).ok());
+        id != node.id() && !live.is_lost(id) && fact.is_some_and(|fact| fact.features & COMMANDS == 0)
+    };
     let ring = Ring {
+        without_rounds: live.members().iter().copied().filter(lacks_rounds).collect(),
         reads: live.reads().clone(),
         newest: live.newest().clone(),
         peers: peers.filter_map(peer).collect(),

@@ -24,6 +24,7 @@ impl Node {
         self.0.pulse.borrow_mut().thaw(now);
         self.0.env.probe(Probe::Thawed);
         self.0.detector.borrow_mut().thawed(now);
+        self.0.locks.thawed();
         self.0.ask_clocks_at.set(now);
     }
 

@@ -6,6 +6,7 @@
 //! known    answers questions about settings, layouts, replicas and peers
 //! local    reads, lists and merges this node's own records, for peers and for its own coordinators
 //! former   reads and removes the data of partitions of which this node is no longer a home
+//! primary  answers which node is the primary of a partition
 //! tasks    starts the shard's work, and counts what is under way
 //! listen   notices peers that are silent, and a disk or an event loop that stood still
 //! time     asks the peers for their clocks
@@ -23,6 +24,7 @@ pub(crate) mod load;
 pub(crate) mod local;
 mod open;
 mod options;
+mod primary;
 pub(crate) mod state;
 mod tasks;
 mod time;
@@ -34,12 +36,12 @@ use crate::admission::Admission;
 use crate::data_state::DataState;
 use crate::env::{Env, Mono};
 use crate::live::Live;
-use crate::peers::{Detector, Once, Pulse, Routes, Transit};
+use crate::peers::{Detector, Once, Pulse, Reach, Routes, Transit};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
-    Audits, ClusterGossip, Exchange, Fetches, FormerHome, Holes, LayoutSwitch, Plain, Repairs, RingChange,
-    Transfers,
+    Audits, ClusterGossip, Exchange, Fetches, FormerHome, Holes, LayoutSwitch, Locks, Plain, Repairs,
+    RingChange, Rounds, Transfers,
 };
 use crate::signal::Signal;
 use crate::store::Store;
@@ -84,6 +86,9 @@ pub(crate) struct Inner {
     pub(crate) detector: Rc<RefCell<Detector>>,
     pub(crate) routes: Rc<Routes>,
     pub(crate) plain: Plain,
+    pub(crate) locks: Rc<Locks>,
+    pub(crate) rounds: Rounds,
+    pub(crate) reach: RefCell<Reach>,
     pub(crate) transit: RefCell<Transit>,
     pub(crate) once: RefCell<Once>,
     pub(crate) pulse: RefCell<Pulse>,

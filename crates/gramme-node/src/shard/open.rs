@@ -9,7 +9,8 @@ use crate::peers::{Detector, Pulse, Routes};
 use crate::replica::{EndedByPartition, EndedIncarnations, HintStores, Replica, Shared, Trees};
 use crate::shard::load::{Remembered, load_acceptor, load_buckets};
 use crate::shard::state::{
-    Audits, ClusterGossip, Exchange, FormerHome, Holes, LayoutSwitch, Plain, RingChange, Transfers,
+    Audits, ClusterGossip, Exchange, FormerHome, Holes, LayoutSwitch, Locks, Plain, RingChange, Rounds,
+    Transfers,
 };
 use crate::shard::{Inner, Node, Options};
 use crate::signal::Signal;
@@ -100,6 +101,7 @@ impl Node {
         let detector = Rc::new(RefCell::new(Detector::new(peers)));
         let routes = Routes::new(env.clone(), options.shard, detector.clone());
         let plain = Plain::new(options.shard, env.random());
+        let (locks, rounds) = (Locks::new(live.partitions()), Rounds::new(env.random()));
         let pulse = RefCell::new(Pulse::new(env.now()));
         Ok(Node(Rc::new(Inner {
             directory: Cell::new(options.directory),
@@ -124,6 +126,9 @@ impl Node {
             detector,
             routes,
             plain,
+            locks,
+            rounds,
+            reach: RefCell::default(),
             ask_clocks_at: Cell::default(),
             clock_ahead_ms: Cell::default(),
             told: Signal::default(),

@@ -26,11 +26,7 @@ impl Node {
 
     /// Refuses a request if the node is stopping, is not a member, or has as many operations under way as it may.
     pub(crate) fn admit(&self) -> Result<(), Reason> {
-        if self.0.draining.get() {
-            return Err(Reason::Unsuitable);
-        }
-        // A node that is not a member could not forward requests to the homes.
-        if self.0.shunned.get() || !self.live().members().contains(&self.id()) {
+        if self.is_leaving() {
             return Err(Reason::Unsuitable);
         }
         if self.0.in_flight.get() >= IN_FLIGHT_MAX {
@@ -38,6 +34,11 @@ impl Node {
             return Err(Reason::Overloaded);
         }
         Ok(())
+    }
+
+    /// Whether the node is stopping, or is not a member. Then it could not even forward requests to the homes.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.0.draining.get() || self.0.shunned.get() || !self.0.live.borrow().members().contains(&self.id())
     }
 
     /// Counts a client's operation that has been answered, and how long it took.

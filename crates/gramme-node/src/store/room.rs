@@ -66,6 +66,18 @@ impl Store {
         if self.is_under(level) { Err(EngineError::OutOfMemory(sentence.to_owned())) } else { Ok(()) }
     }
 
+    /// Returns an error if the store refuses now all writes of this node that need room.
+    pub(crate) fn check_growth(&self) -> Result<(), EngineError> {
+        if self.is_full() {
+            return Err(EngineError::Full);
+        }
+        if self.is_under(Pressure::Full) {
+            Err(EngineError::OutOfMemory(MEMORY_FULL.to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Returns an error if the largest of these collections cannot be brought into memory, even in place of all others.
     pub(crate) fn check_load<'a>(
         &self,

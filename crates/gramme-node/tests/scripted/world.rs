@@ -578,6 +578,12 @@ impl Runtime for ScriptEnv {
 
     fn tell_shards(&self, _fact: Fact) {}
 
+    fn tell_shard(&self, _shard: usize, _fact: Fact) {}
+
+    fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {
+        std::thread::spawn(work);
+    }
+
     fn engine(&self) -> &dyn AnyEngine {
         &self.0.disk
     }

@@ -1,10 +1,8 @@
 //! The Redis door: RESP2 and RESP3 on a port of its own. Each database is a bucket. `docs/redis.md` describes the door
 //! for its users.
 //!
-//! A connection stays on one shard's thread. Commands that arrive together run at the same time, and are answered in
-//! order, in one write. A command waits for the earlier ones if it touches a key that one of them writes, or writes a
-//! key that one of them touches. A shard serves the commands for its own keys itself. Other calls move once, to the
-//! shard that owns the key.
+//! A connection stays on one shard's thread. The door checks arguments and permissions, and hands commands over keys to the node,
+//! which runs them in rounds (`docs/commands.md`). Commands that arrive together share a round, and are answered in one write.
 
 mod acl;
 mod channels;
@@ -17,10 +15,12 @@ mod flush;
 mod gramme;
 mod handlers;
 mod keyspace;
+mod legacy;
 mod parts;
 mod pipeline;
 mod publish;
 mod rights;
+mod rounds;
 mod scope;
 mod script;
 mod session;
@@ -55,6 +55,7 @@ pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: Connect
         Some(Begun::Forbidden(socket)) => return permit.dismiss(socket, TLS_REQUIRED).await,
         None => return,
     };
+    shard.service.await_first_level().await;
     let mut draining = std::pin::pin!(phase.wait_for(|phase| *phase != Phase::Serving));
     let mut must_go = std::pin::pin!(permit.must_go());
     let (Ok(address), Ok(door)) = (socket.peer_addr(), socket.local_addr()) else { return };

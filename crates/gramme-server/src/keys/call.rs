@@ -4,9 +4,12 @@ use crate::metrics::ShardMetrics;
 use crate::peers::Relay;
 use crate::random::Random;
 use crate::service::{Service, failure_of};
+use gramme_core::bucket::Mode;
 use gramme_core::gossip::level::NUMBERS_FROM;
+use gramme_core::limits::REQUEST_MS;
 use gramme_node::Node;
 use gramme_node::request::{Call, Get, Got, Request, Response};
+use gramme_wire::resp::Reply;
 use gramme_wire::{Done, Failure, Put};
 use std::future::Future;
 use std::rc::Rc;
@@ -44,6 +47,21 @@ impl Route for ShardHandle {
         }
         self.service.load.count(&call);
         self.node.call(call).await
+    }
+}
+
+impl ShardHandle {
+    /// Whether Redis commands over the keys of this bucket run in rounds. A bucket with siblings keeps Dynamo's rules.
+    pub(crate) fn has_rounds(&self, bucket: &str) -> bool {
+        self.service.cluster.has_rounds() && self.node.settings(bucket).mode == Mode::Lww
+    }
+
+    /// Serves a Redis GET or SET.
+    pub(crate) async fn reply_to(&self, request: Request) -> Result<Reply, Box<Failure>> {
+        match self.send(Call::new(REQUEST_MS, request)).await {
+            Response::Reply(reply) => Ok(reply),
+            other => Err(failure_of(other)),
+        }
     }
 }
 

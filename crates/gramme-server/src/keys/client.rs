@@ -46,6 +46,10 @@ impl KeyClient<'_> {
         self.deliveries.as_ref().map(RefCell::take).unwrap_or_default()
     }
 
+    pub(crate) fn add_steps(&self, steps: Vec<String>) {
+        self.steps.iter().for_each(|lines| lines.borrow_mut().extend_from_slice(&steps));
+    }
+
     pub(crate) fn into_steps(self) -> Vec<String> {
         self.steps.map(RefCell::into_inner).unwrap_or_default()
     }

@@ -3,13 +3,14 @@
 
 use super::call::ShardHandle;
 use super::client::KeyClient;
-use crate::peers::{Delivery, Taken};
+use crate::peers::Delivery;
 use gramme_commands::Change;
 use gramme_core::collection::{Edit, Edits, To, elements_of};
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;
 use gramme_core::{Key, Outcome};
 use gramme_node::request::Got;
+use gramme_wire::transact::Taken;
 use gramme_wire::{Done, Failure, Op, Put, Reason};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;

@@ -21,7 +21,7 @@ use gramme_commands::{
     Budget, Change, Current, Draft, Interrupt, KeyCommand, Looks, Over, Source, new_sibling, script, seed_of,
 };
 use gramme_core::bucket::BucketSettings;
-use gramme_core::limits::{SCRIPT_MS, SCRIPT_VISITS_MAX, UNREAD_PAUSE_BYTES};
+use gramme_core::limits::{LEGACY_SCRIPT_MS, LEGACY_SCRIPT_VISITS_MAX, UNREAD_PAUSE_BYTES};
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, Outcome, Sibling};
 use gramme_node::request::Got;
@@ -410,5 +410,8 @@ fn busy(outcome: Outcome) -> Box<Failure> {
 pub(crate) const TOGETHER: usize = 64;
 /// How often commands begin again because other clients change the same keys.
 const ATTEMPTS_MAX: usize = 128;
-const SCRIPT_LIMITS: script::Limits =
-    script::Limits { time_ms: SCRIPT_MS, visits_max: SCRIPT_VISITS_MAX, meter: script_timer::start };
+const SCRIPT_LIMITS: script::Limits = script::Limits {
+    time_ms: LEGACY_SCRIPT_MS,
+    visits_max: LEGACY_SCRIPT_VISITS_MAX,
+    meter: script_timer::start,
+};

@@ -8,12 +8,13 @@ use crate::tls::Tls;
 use crate::tokio_env::wall_ms;
 use crate::users::Users;
 use gramme_core::context::Secret;
+use gramme_core::gossip::level::NUMBERS_FROM;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_node::{Peer, Ring};
 use gramme_wire::hello::Hello;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tokio::sync::watch;
 
 pub(crate) struct ClusterState {
@@ -28,6 +29,8 @@ pub(crate) struct ClusterState {
     /// Peer doors that this node calls while some peer of the ring is not connected.
     pub(crate) seeds: Vec<String>,
     ring: watch::Sender<Arc<Ring>>,
+    /// Whether the ring has a member whose release has no rounds.
+    has_older_member: AtomicBool,
     /// What `/readyz` must know of this node and its peers.
     pub(crate) presence: Arc<Presence>,
     /// The users of the cluster, and the level of its formats.
@@ -59,6 +62,7 @@ impl ClusterState {
             first,
             seeds,
             ring,
+            has_older_member: AtomicBool::new(false),
             presence: Arc::default(),
             users: Users::default(),
             channels: Channels::default(),
@@ -84,7 +88,13 @@ impl ClusterState {
     }
 
     pub(crate) fn ring_is(&self, ring: Arc<Ring>) {
+        self.has_older_member.store(!ring.without_rounds.is_empty(), Ordering::Relaxed);
         self.ring.send_replace(ring);
+    }
+
+    /// Whether Redis commands run in rounds: all members can, and the cluster uses the formats of collections.
+    pub(crate) fn has_rounds(&self) -> bool {
+        self.users.level() >= NUMBERS_FROM && !self.has_older_member.load(Ordering::Relaxed)
     }
 
     /// Returns the members of the layout that nodes read by and of the newest layout, in order of id. A node that is in
@@ -128,5 +138,6 @@ fn first_ring(first: &Arc<Layout>, me: NodeId) -> Ring {
         decommissioned: Default::default(),
         unheard: Default::default(),
         agreeing: Default::default(),
+        without_rounds: Default::default(),
     }
 }

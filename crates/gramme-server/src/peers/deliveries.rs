@@ -7,10 +7,10 @@
 use super::Links;
 use crate::random;
 use bytes::Bytes;
-use gramme_core::collection::Kind;
+use gramme_core::NodeId;
 use gramme_core::limits::{DELIVERIES_BYTES_MAX, DELIVERY_MS};
-use gramme_core::{Key, NodeId};
 use gramme_wire::pubsub::PubSub;
+use gramme_wire::transact::Taken;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,26 +19,16 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::sleep;
 
-/// Elements that were taken out of a collection, each with its name and its value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Taken {
-    pub(crate) key: Key,
-    pub(crate) kind: Kind,
-    pub(crate) elements: Vec<(Bytes, Bytes)>,
+fn bytes_of(taken: &Taken) -> usize {
+    taken.key.joined().len()
+        + taken.elements.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
 }
 
-impl Taken {
-    fn bytes(&self) -> usize {
-        self.key.joined().len()
-            + self.elements.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
-    }
-
-    /// Copies the elements out of the buffer that they arrived in.
-    fn detached(self) -> Taken {
-        let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
-        let elements = self.elements.into_iter().map(|(name, value)| (copy(name), copy(value))).collect();
-        Taken { key: self.key.detached(), elements, ..self }
-    }
+/// Copies the elements out of the buffer that they arrived in.
+fn detached(taken: Taken) -> Taken {
+    let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
+    let elements = taken.elements.into_iter().map(|(name, value)| (copy(name), copy(value))).collect();
+    Taken { key: taken.key.detached(), elements, ..taken }
 }
 
 /// What a shard has taken for its clients, and what it looks after for other nodes.
@@ -91,11 +81,11 @@ impl Deliveries {
 
     /// Looks after the elements of another node's delivery.
     pub(super) fn keep(self: &Rc<Self>, from: NodeId, number: u64, taken: Taken) {
-        let bytes = taken.bytes();
+        let bytes = bytes_of(&taken);
         if self.kept_bytes.get() + bytes > DELIVERIES_BYTES_MAX {
             return;
         }
-        let (deliveries, taken) = (self.clone(), taken.detached());
+        let (deliveries, taken) = (self.clone(), detached(taken));
         let waits = spawn_local(async move {
             sleep(Duration::from_millis(DELIVERY_MS)).await;
             deliveries.forget(from, number);
@@ -125,6 +115,8 @@ impl Deliveries {
 mod tests {
     use super::*;
     use crate::inbox::Inbox;
+    use gramme_core::Key;
+    use gramme_core::collection::Kind;
     use tokio::task::LocalSet;
     use tokio::time::Instant;
 

@@ -5,9 +5,9 @@
 //! Only shard 0 calls seeds, since this node learns nothing from them but the peers and their addresses.
 
 use super::meet::{self, MeetError};
-use super::{MEET_TIME, Peers, prepare};
+use super::{Absence, MEET_TIME, Peers, prepare};
 use gramme_core::NodeId;
-use gramme_node::Ring;
+use gramme_node::{Event, Fact, Ring};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -70,8 +70,12 @@ impl Peers {
             let peer = self.cluster.ring().peers.get(&node).cloned();
             let Some(peer) = peer.filter(|_| is_peer) else { return };
             let dialed = self.call(node, &peer.address).await;
+            let absence = dialed.as_ref().err().and_then(MeetError::absence);
+            if absence == Some(Absence::Unstarted) {
+                self.inbox.push(Event::Fact(Fact::Stopped(node)));
+            }
             if self.shard == 0 {
-                self.cluster.presence.called(node, dialed.as_ref().err().and_then(MeetError::absence));
+                self.cluster.presence.called(node, absence);
             }
             match dialed {
                 Ok(()) => pause = PAUSE_MIN,

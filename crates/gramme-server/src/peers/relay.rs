@@ -4,12 +4,13 @@
 //! Nobody repeats a message: if a connection breaks or its queue is full, the subscribers behind it miss it.
 
 use super::connection::Connection;
-use super::deliveries::{Deliveries, Delivery, Taken};
+use super::deliveries::{Deliveries, Delivery};
 use super::{ClusterState, Links};
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_core::limits::PUBSUB_ANSWER_MS;
 use gramme_wire::pubsub::{PubSub, Subject};
+use gramme_wire::transact::Taken;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -61,6 +62,14 @@ impl Relay {
         let answers = self.ask(|number| PubSub::Publish { number, subject, channel, message }).await;
         let clients = |answer| if let PubSub::Received { clients, .. } = answer { clients } else { 0 };
         answers.into_iter().map(clients).fold(own, u64::saturating_add)
+    }
+
+    /// Sends a script's message to all nodes, without waiting for their answers.
+    pub(crate) fn publish_for_script(&self, channel: &Bytes, message: &Bytes) {
+        let (subject, channel, message) = (Subject::Channel, channel.clone(), message.clone());
+        self.cluster.channels.publish_relayed(subject, &channel, &message);
+        // No question has the number 0.
+        self.links.tell_all(&PubSub::Publish { number: 0, subject, channel, message });
     }
 
     /// Returns how many clients have subscribed to these names.

@@ -81,6 +81,7 @@ impl Host {
             |host: &&Host| (host.id, Peer { name: host.id.to_string(), address: host.address.clone() });
         let before = self.peers.cluster.ring();
         self.peers.cluster.ring_is(Arc::new(Ring {
+            without_rounds: Default::default(),
             peers: peers.iter().map(peer).collect(),
             decommissioned: decommissioned.iter().map(|host| host.id).collect(),
             ..Ring::clone(&before)

@@ -79,10 +79,26 @@ impl Put {
 
     /// Returns how many milliseconds a coordinator may be busy with the elements of this write.
     pub fn work_ms(&self) -> u64 {
+        let (count, bytes) = self.edited();
+        elements_ms(count, bytes as u64)
+    }
+
+    /// Returns about how many bytes the write has in a message.
+    pub fn bytes(&self) -> usize {
+        let (count, bytes) = self.edited();
+        PUT_OVERHEAD_BYTES
+            + self.key.as_bytes().len()
+            + self.op.value_len()
+            + bytes
+            + count * EDIT_OVERHEAD_BYTES
+    }
+
+    /// Returns how many elements the write changes, and their bytes.
+    fn edited(&self) -> (usize, usize) {
         let list = self.op.edits().map_or(&[][..], |edits| &edits.list);
         let bytes_of =
             |edit: &Edit| edit.name.len() + if let To::Value(value) = &edit.to { value.len() } else { 0 };
-        elements_ms(list.len(), list.iter().map(bytes_of).sum::<usize>() as u64)
+        (list.len(), list.iter().map(bytes_of).sum())
     }
 
     /// Whether a record is as this write expects it, if it expects anything.
@@ -115,6 +131,9 @@ impl Put {
         }
     }
 }
+
+const PUT_OVERHEAD_BYTES: usize = 96;
+const EDIT_OVERHEAD_BYTES: usize = 8;
 
 /// What a conditional write expects to find under its key. The coordinator reads the key before the write to check
 /// this.
@@ -280,6 +299,8 @@ pub enum Reason {
     /// Too few answers prove that the key is missing. Carries how many others came from homes with incomplete copies,
     /// whose "not found" proves nothing.
     Unproven(u32),
+    /// The key is locked, or this node is not its primary. The door then has the command run in a round.
+    Locked,
 }
 
 impl Reason {
@@ -297,6 +318,7 @@ impl Reason {
             | Reason::HintsFull
             | Reason::Void
             | Reason::StaleLayout
+            | Reason::Locked
             | Reason::Unproven(_) => true,
             Reason::TooManySiblings(_)
             | Reason::SiblingsTooLarge(_)
@@ -313,8 +335,8 @@ impl Reason {
     /// Returns the word for the reason in metrics, logs and answers.
     pub fn as_str(&self) -> &'static str {
         match self {
-            // Both have one word, since clients react to both in the same way.
-            Reason::Unavailable | Reason::Unproven(_) => "unavailable",
+            // These have one word, since clients react to them in the same way.
+            Reason::Unavailable | Reason::Unproven(_) | Reason::Locked => "unavailable",
             Reason::Stale => "stale",
             Reason::Overloaded => "overloaded",
             Reason::Frozen => "frozen",
@@ -345,6 +367,7 @@ impl fmt::Display for Reason {
                 f,
                 "too few answers count: {nodes} came from nodes that are new or have lost data, whose \"not found\" does not count until they are refilled: try again, and see `gramme status` for what they wait for"
             ),
+            Reason::Locked => write!(f, "the key stayed locked by other commands: try again"),
             Reason::Stale => write!(f, "no answering replica has seen what this session has seen: try again"),
             Reason::Overloaded => {
                 write!(f, "this node has as much work as it can hold: try again later or elsewhere")

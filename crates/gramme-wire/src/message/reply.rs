@@ -1,6 +1,7 @@
 //! The answers of a node to its peers.
 
 use super::{Compared, Done, Entry, Failure, Generation, PullPage, Told};
+use crate::transact::Latest;
 use bytes::Bytes;
 use gramme_core::closed::Closed;
 use gramme_core::paxos::Reply;
@@ -39,7 +40,9 @@ pub enum PeerReply {
     Unknown,
     /// The answer to `Merge`: the replica has the record on disk, or in memory if `buffered` was asked for.
     Merge,
-    /// The answer to `Forward`.
+    /// The answer to `Check`, with one item for each key.
+    Checked { latest: Vec<Latest> },
+    /// The answer to `Forward` and `Set`.
     Forward { result: Result<Box<Done>, Box<Failure>> },
     /// The answer to `List`.
     List {

@@ -2,6 +2,7 @@
 //! protocol.
 
 use super::{Digest, Generation, PullOf, Put, Reconcile, TreeRoot};
+use crate::transact::Transact;
 use bytes::Bytes;
 use gramme_core::bucket::BucketFact;
 use gramme_core::closed::Closed;
@@ -57,6 +58,18 @@ pub enum PeerRequest {
     /// A node asks another to coordinate a put for its client. It asks at most one further node, with the same
     /// request id (`docs/protocol.md#retries`).
     Forward { put: Box<Put> },
+    /// A shard sends another one a message about a round of Redis commands. The receiver does not reply.
+    Transact {
+        /// The number of the sender's shard.
+        shard: u8,
+        message: Box<Transact>,
+    },
+    /// A primary asks another home for the latest write of each of these keys, before it grants their locks.
+    Check { keys: Vec<Key> },
+    /// Like `Read`, for a Redis GET. The receiver refuses unless it is the key's primary and no writer holds the key's lock.
+    ReadPrimary { key: Key, have: Option<Mark>, base: Option<u64> },
+    /// Like `Forward`, for a Redis SET. The receiver refuses unless it is the key's primary and nobody holds the key's lock.
+    Set { put: Box<Put> },
     /// A coordinator asks a replica for a page of a partition's keys in order, for a list.
     List {
         bucket: String,

@@ -277,7 +277,7 @@ pub(super) fn read_failure(r: &mut Source<'_>) -> Result<Failure, WireError> {
     Ok(Failure { reason, outcome, acks, needed, explain })
 }
 
-fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
+pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
     let plain = |w: &mut FrameWriter<'_>, tag| {
         w.u8(tag);
         w.varint(0);
@@ -317,6 +317,7 @@ fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
         Reason::Void => plain(w, 14),
         Reason::StaleLayout => plain(w, 17),
         Reason::Damaged => plain(w, 15),
+        Reason::Locked => plain(w, 20),
         Reason::Unproven(nodes) => {
             w.u8(18);
             w.slice(&nodes.to_le_bytes());
@@ -329,7 +330,7 @@ fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
 }
 
 /// Reads an unknown reason as `Unavailable`. The outcome beside it still says what the client can safely do next.
-fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
+pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
     let tag = r.r.u8()?;
     let mut detail = Reader::new(r.r.slice()?);
     let text = |detail: &mut Reader<'_>| -> Result<String, BadBytes> {
@@ -354,6 +355,7 @@ fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
         15 => Reason::Damaged,
         18 => Reason::Unproven(detail.u32()?),
         19 => Reason::OutOfMemory(text(&mut detail)?),
+        20 => Reason::Locked,
         _ => Reason::Unavailable,
     })
 }

@@ -1,6 +1,7 @@
 //! Reads the fields of every variant.
 
 use super::client::{read_done, read_failure, read_put};
+use super::field::Field;
 use super::reconcile::read_reconcile;
 use super::source::Source;
 use super::tags::*;
@@ -36,11 +37,11 @@ pub(super) fn read_fields(r: &mut Source<'_>, tag: u8) -> Result<Body, WireError
 /// Returns `None` if the tag belongs to no request.
 fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest>, WireError> {
     Ok(Some(match tag {
-        READ => PeerRequest::Read {
-            key: r.key()?,
-            have: read_mark(r)?,
-            base: if r.r.remaining() > 0 && r.flag()? { Some(r.r.u64()?) } else { None },
-        },
+        READ => PeerRequest::Read { key: r.key()?, have: read_mark(r)?, base: read_base(r)? },
+        READ_PRIMARY => PeerRequest::ReadPrimary { key: r.key()?, have: read_mark(r)?, base: read_base(r)? },
+        SET => PeerRequest::Set { put: Box::new(read_put(r)?) },
+        TRANSACT => PeerRequest::Transact { shard: r.r.u8()?, message: Field::read(r)? },
+        CHECK => PeerRequest::Check { keys: Field::read(r)? },
         FETCH => {
             let (key, state, count) = (r.key()?, r.r.u64()?, r.r.count(FETCH_RANGES_MAX)?);
             let range = |_| Ok(Wanted { first: r.r.u32()?, count: r.r.u32()?, is_missing: r.flag()? });
@@ -132,6 +133,7 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
             PeerReply::Read { complete: r.complete()?, record: r.optional_bytes()?, frontier: r.frontier()? }
         }
         SAME => PeerReply::Same,
+        CHECKED => PeerReply::Checked { latest: Field::read(r)? },
         CHANGED => PeerReply::Changed { record: r.bytes()?, changes: r.bytes()?, frontier: r.frontier()? },
         FETCH_REPLY => PeerReply::Fetch { page: r.bytes()? },
         UNKNOWN => PeerReply::Unknown,
@@ -247,6 +249,10 @@ fn read_mark(r: &mut Source<'_>) -> Result<Option<Mark>, BadBytes> {
     }
     let mark = Mark { dot: Dot::new(Incarnation(r.r.u64()?), r.r.varint()?), checksum: r.r.u32()? };
     Ok((mark.dot.n > 0).then_some(mark))
+}
+
+fn read_base(r: &mut Source<'_>) -> Result<Option<u64>, BadBytes> {
+    if r.r.remaining() > 0 && r.flag()? { r.r.u64().map(Some) } else { Ok(None) }
 }
 
 fn read_pull_of(r: &mut Source<'_>) -> Result<PullOf, BadBytes> {

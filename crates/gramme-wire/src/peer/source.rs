@@ -26,6 +26,16 @@ impl Source<'_> {
         self.r.bytes_of(self.whole)
     }
 
+    /// Reads a length of four bytes, and has `read` read no more than so many.
+    pub(super) fn nested<T>(
+        &mut self,
+        read: impl FnOnce(&mut Source<'_>) -> Result<T, WireError>,
+    ) -> Result<T, WireError> {
+        let len = self.r.u32()? as usize;
+        let whole = &self.whole.slice_ref(self.r.raw(len)?);
+        read(&mut Source { r: Reader::new(whole), whole })
+    }
+
     pub(super) fn optional_bytes(&mut self) -> Result<Option<Bytes>, BadBytes> {
         if self.flag()? { self.bytes().map(Some) } else { Ok(None) }
     }

@@ -34,6 +34,11 @@ pub(super) const WATCH: u8 = 55;
 pub(super) const WATCHED: u8 = 56;
 pub(super) const FETCH: u8 = 57;
 pub(super) const FETCH_REPLY: u8 = 58;
+pub(super) const TRANSACT: u8 = 59;
+pub(super) const CHECK: u8 = 60;
+pub(super) const CHECKED: u8 = 61;
+pub(super) const READ_PRIMARY: u8 = 62;
+pub(super) const SET: u8 = 63;
 pub(super) const COPY: u8 = 40;
 pub(super) const COPY_REPLY: u8 = 41;
 

@@ -1,6 +1,7 @@
 //! Writes the fields of every variant.
 
 use super::client::{write_done, write_failure, write_put};
+use super::field::Field;
 use super::reconcile::{tag_of_reconcile, write_reconcile};
 use super::tags::*;
 use crate::message::{
@@ -30,6 +31,10 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::Merge { .. } => MERGE,
         PeerRequest::Watch { .. } => WATCH,
         PeerRequest::Forward { .. } => FORWARD,
+        PeerRequest::Transact { .. } => TRANSACT,
+        PeerRequest::Check { .. } => CHECK,
+        PeerRequest::ReadPrimary { .. } => READ_PRIMARY,
+        PeerRequest::Set { .. } => SET,
         PeerRequest::List { .. } => LIST,
         PeerRequest::Copy { .. } => COPY,
         PeerRequest::Ping => PING,
@@ -55,6 +60,7 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
     match reply {
         PeerReply::Read { .. } => READ_REPLY,
         PeerReply::Same => SAME,
+        PeerReply::Checked { .. } => CHECKED,
         PeerReply::Changed { .. } => CHANGED,
         PeerReply::Fetch { .. } => FETCH_REPLY,
         PeerReply::Unknown => UNKNOWN,
@@ -86,7 +92,7 @@ pub(super) fn write_fields(w: &mut FrameWriter<'_>, body: &Body) {
 fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
     match request {
         PeerRequest::Ping => {}
-        PeerRequest::Read { key, have, base } => {
+        PeerRequest::Read { key, have, base } | PeerRequest::ReadPrimary { key, have, base } => {
             w.bytes(key.joined());
             write_mark(w, have.as_ref().or(base.map(|_| &NO_MARK)));
             if let Some(base) = base {
@@ -127,7 +133,12 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             w.bytes(key.joined());
             w.u64(*tag);
         }
-        PeerRequest::Forward { put } => write_put(w, put),
+        PeerRequest::Forward { put } | PeerRequest::Set { put } => write_put(w, put),
+        PeerRequest::Transact { shard, message } => {
+            w.u8(*shard);
+            message.write(w);
+        }
+        PeerRequest::Check { keys } => keys.write(w),
         PeerRequest::List { bucket, prefix, after, keys_max, values } => {
             w.slice(bucket.as_bytes());
             w.bytes(prefix);
@@ -216,6 +227,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             frontier_of(w, frontier);
         }
         PeerReply::Fetch { page } => w.bytes(page),
+        PeerReply::Checked { latest } => latest.write(w),
         PeerReply::Watched { tag } => w.u64(*tag),
         PeerReply::Same | PeerReply::Unknown | PeerReply::Merge => {}
         PeerReply::Ping { told } => {

@@ -57,6 +57,7 @@ impl Reading {
         let frontier = if home && complete { frontier } else { Frontier::none() };
         let adds_nothing = same.is_some_and(|held| held.frontier == frontier);
         self.answered.push(Answered { node: from, home, encoded, record, frontier });
+        self.note_primary(from, true);
         if !adds_nothing {
             let replies: Vec<Reply<'_>> = self.answered.iter().map(Answered::reply).collect();
             let filled = reclaim::fill(&replies, self.node.past_ms());
@@ -94,6 +95,7 @@ impl Reading {
 
     fn fail(&mut self, from: NodeId, why: &str) {
         self.explain.line(|| format!("{} did not answer: {why}", self.node.name_of(from)));
+        self.note_primary(from, false);
         self.quorum.fail(from);
     }
 }

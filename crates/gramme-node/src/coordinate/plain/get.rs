@@ -9,7 +9,7 @@ use crate::shard::state::{Asked, Open, Stage, What};
 use crate::store::StoredRecord;
 use gramme_core::codec::mark_of;
 use gramme_core::limits::IN_FLIGHT_MAX;
-use gramme_core::{Context, PartitionId};
+use gramme_core::{Context, NodeId, PartitionId};
 use gramme_wire::{Failure, PeerRequest};
 use std::rc::Rc;
 
@@ -20,13 +20,25 @@ pub(crate) async fn get(
     get: Get,
     deadline: Mono,
 ) -> Result<Got, Failure> {
+    get_with(node, partition, get, None, deadline).await
+}
+
+/// Coordinates a get whose answers include that of `primary`. Fails with [`gramme_wire::Reason::Locked`] if that node refuses or is
+/// silent.
+pub(crate) async fn get_with(
+    node: &Node,
+    partition: PartitionId,
+    get: Get,
+    primary: Option<NodeId>,
+    deadline: Mono,
+) -> Result<Got, Failure> {
     let began = node.0.env.now();
-    let Some((client, own)) = begin_get(node, partition, &get, began, deadline) else {
-        return crate::coordinate::get::get(node, partition, get, deadline).await;
+    let Some((client, own)) = begin_get(node, partition, &get, primary, began, deadline) else {
+        return crate::coordinate::get::get_with(node, partition, get, primary, deadline).await;
     };
     let acks = match client.end(|_, acks| acks).await {
         Ok(acks) => acks,
-        Err(left) => return crate::coordinate::get::go_on(node, get, *left).await,
+        Err(left) => return crate::coordinate::get::go_on(node, get, primary, *left).await,
     };
     node.0.hedges.set(node.0.hedges.get().saturating_sub(1));
     node.coordinated(Operation::Get, node.0.env.now().since(began), true);
@@ -48,6 +60,7 @@ fn begin_get<'n>(
     node: &'n Node,
     partition: PartitionId,
     get: &Get,
+    primary: Option<NodeId>,
     now: Mono,
     deadline: Mono,
 ) -> Option<(Client<'n>, Rc<StoredRecord>)> {
@@ -64,7 +77,10 @@ fn begin_get<'n>(
     if get.pr as usize > need || siblings.is_empty() || !siblings.iter().all(|sibling| sibling.verifies()) {
         return None;
     }
-    if need == 2 && asked[1].is_some() {
+    if let Some(primary) = primary.filter(|&primary| primary != node.id()) {
+        let place = asked.iter().position(|asked| asked.is_some_and(|asked| asked.peer == primary));
+        asked.swap(0, place.filter(|_| need > 1)?);
+    } else if need == 2 && asked[1].is_some() {
         let detector = node.0.detector.borrow();
         let cost = |asked: &Option<Asked>| asked.map_or(u64::MAX, |asked| detector.cost(asked.peer, now));
         let (one, other) = (cost(&asked[0]), cost(&asked[1]));
@@ -88,10 +104,9 @@ fn begin_get<'n>(
     let number = node.0.plain.begin(open);
     let have = mark_of(&own.encoded);
     let base = own.large_collections().next().map(|elements| elements.checksum());
-    ask(node, number, (partition, now, deadline), asked, || PeerRequest::Read {
-        key: get.key.clone(),
-        have,
-        base,
+    ask(node, number, (partition, now, deadline), asked, |peer| match Some(peer) == primary {
+        true => PeerRequest::ReadPrimary { key: get.key.clone(), have, base },
+        false => PeerRequest::Read { key: get.key.clone(), have, base },
     });
     if batch > 0 {
         let here = node.clone();

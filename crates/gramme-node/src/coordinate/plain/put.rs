@@ -1,7 +1,7 @@
 //! Begins puts on the plain way.
 
 use super::{Client, ask, at_once, has_a_whim, others, own_is};
-use crate::coordinate::put::{builds_on, check, in_time};
+use crate::coordinate::put::{Origin, builds_on, check};
 use crate::env::Mono;
 use crate::peers::Came;
 use crate::probe::Operation;
@@ -20,34 +20,41 @@ pub(crate) async fn put(
     came: Came,
     deadline: Mono,
 ) -> Option<Result<Done, Failure>> {
-    let began = node.0.env.now();
-    let client = begin_put(node, partition, put, came, began, deadline)?;
-    let me = node.id();
-    let done = client.end(|open, acks| match &mut open.what {
-        What::Put(written) => Some(written.done(me, acks)),
-        What::Get(_) => None,
-    });
-    Some(match done.await {
-        Ok(done) => {
-            node.coordinated(Operation::Put, node.0.env.now().since(began), true);
-            Ok(done.expect("a put has written something"))
+    Some(begin_put(node, partition, put, Origin::Client(came), deadline)?.finish().await)
+}
+
+/// A put that is stored here, and on its way to the other homes.
+pub(crate) struct PlainPut<'n>(Client<'n>);
+
+impl PlainPut<'_> {
+    pub(in crate::coordinate) async fn finish(self) -> Result<Done, Failure> {
+        let node = self.0.node;
+        let done = self.0.end(|open, acks| match &mut open.what {
+            What::Put(written) => Some((written.done(node.id(), acks), open.began)),
+            What::Get(_) => None,
+        });
+        match done.await {
+            Ok(done) => {
+                let (done, began) = done.expect("a put has written something");
+                node.coordinated(Operation::Put, node.0.env.now().since(began), true);
+                Ok(done)
+            }
+            Err(left) => crate::coordinate::put::go_on(node, *left).await,
         }
-        Err(left) => crate::coordinate::put::go_on(node, *left).await,
-    })
+    }
 }
 
 /// Stores the put here and sends it to the other homes, if it is plain.
-fn begin_put<'n>(
+pub(in crate::coordinate) fn begin_put<'n>(
     node: &'n Node,
     partition: PartitionId,
     put: &mut Put,
-    came: Came,
-    now: Mono,
+    origin: Origin,
     deadline: Mono,
-) -> Option<Client<'n>> {
+) -> Option<PlainPut<'n>> {
+    let (now, is_from_client) = (node.0.env.now(), origin.decided().is_none());
     let needs_a_read = put.retry || put.reads_first() || (put.context.is_none() && put.op.is_delete());
-    if needs_a_read
-        || put.needs_first_home()
+    if is_from_client && (needs_a_read || put.needs_first_home())
         || put.explain
         || node.0.plain.len() >= IN_FLIGHT_MAX
         || has_a_whim(node)
@@ -60,7 +67,7 @@ fn begin_put<'n>(
     let need = check(node, put, &settings).ok()?.max(put.pw.into());
     let replica = node.home(partition)?;
     let asked = others(node, homes, now)?;
-    if !node.is_certain_of_time(now) {
+    if is_from_client && !node.is_certain_of_time(now) {
         return None;
     }
     if let Some(context) = builds_on(put, settings.mode, true)
@@ -69,7 +76,7 @@ fn begin_put<'n>(
         return None;
     }
     put.key = put.key.detached();
-    let minting = replica.put(put, None, &settings, &[], || in_time(node, came, deadline));
+    let minting = replica.put(put, None, &settings, &[], origin.decided(), || origin.in_time(node, deadline));
     let minted = at_once(minting)?.ok()?;
     let buffered = put.buffered.unwrap_or(settings.buffered);
     let (batch, Sent { record, after, changes }) = (minted.batch, minted.sent.clone());
@@ -93,7 +100,7 @@ fn begin_put<'n>(
         })),
     };
     let number = node.0.plain.begin(open);
-    ask(node, number, (partition, now, deadline), asked, || PeerRequest::Merge {
+    ask(node, number, (partition, now, deadline), asked, |_| PeerRequest::Merge {
         key: put.key.clone(),
         record: record.clone(),
         hint_for: None,
@@ -109,5 +116,5 @@ fn begin_put<'n>(
         let here = node.clone();
         node.0.store.when_durable(batch, move |fate| own_is(&here, number, fate));
     }
-    Some(Client { node, number })
+    Some(PlainPut(Client { node, number }))
 }

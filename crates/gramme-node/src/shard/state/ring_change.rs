@@ -105,5 +105,5 @@ fn is_same(one: &Ring, other: &Ring) -> bool {
     let rest = |ring: &Ring| {
         (ring.peers.clone(), ring.decommissioned.clone(), ring.unheard.clone(), ring.agreeing.clone())
     };
-    of(one) == of(other) && rest(one) == rest(other)
+    of(one) == of(other) && rest(one) == rest(other) && one.without_rounds == other.without_rounds
 }

@@ -133,6 +133,16 @@ impl Channels {
         if events::is_reserved(channel) { 0 } else { self.publish(subject, channel, message) }
     }
 
+    /// Returns how many clients of this node would get a message of this channel.
+    pub(crate) fn receivers(&self, channel: &Bytes) -> u64 {
+        let all = self.lock();
+        let patterns = all.names[Subject::Pattern as usize].values();
+        let matching = patterns
+            .filter(|subscribed| subscribed.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel)));
+        let exact = all.names[Subject::Channel as usize].get(channel);
+        matching.chain(exact).map(|subscribed| subscribed.clients.len() as u64).sum()
+    }
+
     /// Gives up the subscribers with the most messages while all messages together take too much memory.
     fn make_room(&self, all: &Subscriptions) {
         while self.held.load(Relaxed) > self.affordable(SUBSCRIBERS_BYTES_MAX) {

@@ -3,25 +3,28 @@
 use super::handlers::{Handler, handler};
 use super::publish::Publish;
 use super::scope::Scope;
-use super::{ShardHandle, gramme, script};
-use crate::keys::{KeyClient, commit_one, current, needs_numbers};
+use super::{ShardHandle, gramme, legacy, rounds, script};
+use crate::keys::KeyClient;
 use crate::metrics::Op;
 use crate::peers::Delivery;
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_commands::table::{Entry, Run};
-use gramme_commands::{Access, Action, Expiry, KeyCommand, get_reply};
-use gramme_core::limits::REQUEST_MS;
+use gramme_commands::{Access, Action, Expiry, KeyCommand};
 use gramme_core::record::Content;
+use gramme_core::ring::partition_of;
 use gramme_core::{Key, Outcome};
+use gramme_node::request::{Get, Request};
 use gramme_wire::resp::Reply;
-use gramme_wire::{Failure, Put, Reason};
+use gramme_wire::{Failure, Put, Reason, transact};
 use std::time::Duration;
 
 pub(super) struct Command {
     what: What,
-    scope: Scope,
+    pub(super) scope: Scope,
     explain: bool,
+    /// The command as an executor gets it; `None` if it runs at this door.
+    for_round: Option<transact::Command>,
 }
 
 enum What {
@@ -35,21 +38,38 @@ impl Command {
     pub(super) fn parse(
         entry: &Entry,
         args: &[Bytes],
-        service: &Service,
+        shard: &ShardHandle,
         scope: Scope,
     ) -> Option<Result<Command, Reply>> {
+        let (bucket, mut text) = (scope.bucket(), None);
         let what = match entry.run {
-            Run::Keys(_) | Run::Strings(_) => KeyCommand::parse(entry, scope.bucket(), args)?.map(What::Keys),
-            Run::Script => script::parse(entry, args, service, scope).map(What::Keys),
+            Run::Keys(_) | Run::Strings(_) => KeyCommand::parse(entry, bucket, args)?.map(What::Keys),
+            Run::Script => script::text_of(entry, args, &shard.service).and_then(|found| {
+                let found = text.insert(found).clone();
+                gramme_commands::script::parse(entry, args, found, bucket, scope.has_limits).map(What::Keys)
+            }),
             Run::Door => match handler(entry)? {
-                Handler::Gramme(parse) => {
-                    parse(args, scope.bucket(), service).map(Box::new).map(What::Gramme)
-                }
+                Handler::Gramme(parse) => parse(args, bucket, &shard.service).map(Box::new).map(What::Gramme),
                 Handler::Publish => Publish::parse(args).map(Box::new).map(What::Publish),
                 _ => return None,
             },
         };
-        Some(what.map(|what| Command { what, scope, explain: false }))
+        Some(what.map(|what| {
+            let has_round = matches!(what, What::Keys(_)) && shard.has_rounds(bucket);
+            let for_round = has_round.then(|| rounds::command(entry, args, text, scope));
+            Command { what, scope, explain: false, for_round }
+        }))
+    }
+
+    /// Returns the command as an executor gets it, if it can share a round with others.
+    pub(super) fn for_round(&self) -> Option<&transact::Command> {
+        self.for_round.as_ref().filter(|_| !self.explain)
+    }
+
+    /// Counts the command in the load of its keys' partitions.
+    pub(super) fn count_load(&self, service: &Service) {
+        self.keys()
+            .for_each(|key| service.load.count_in(partition_of(key, service.partitions()), self.writes()));
     }
 
     /// Returns the same command, with the option that its answer includes the steps that were taken.
@@ -127,62 +147,61 @@ impl Command {
 
     /// Runs a command whose client waits for elements. Also returns what is on its way to the client.
     pub(super) async fn run_waiting(&self, shard: &ShardHandle) -> (Reply, Vec<Delivery>) {
+        if let Some(command) = self.for_round.clone().filter(|_| shard.has_rounds(self.scope.bucket())) {
+            self.count_load(&shard.service);
+            return rounds::run_blocking(shard, self.scope, command).await;
+        }
         let client = self.scope.client(shard, false).waiting();
-        (self.answer(&client).await, client.take_deliveries())
+        let What::Keys(command) = &self.what else { return (self.answer(&client).await, Vec::new()) };
+        (
+            legacy::run_alone(command, &client, self.scope).await.unwrap_or_else(failed),
+            client.take_deliveries(),
+        )
     }
 
     async fn answer(&self, client: &KeyClient<'_>) -> Reply {
-        let done = match &self.what {
-            What::Keys(command) => run_alone(command, client, self.scope).await,
-            What::Gramme(command) => command.run(client).await,
-            What::Publish(message) => Ok(message.run(client.shard).await),
+        let done = match (&self.what, &self.for_round) {
+            (What::Keys(command), Some(for_round)) => self.run_alone(command, for_round, client).await,
+            (What::Keys(command), None) => legacy::run_alone(command, client, self.scope).await,
+            (What::Gramme(command), _) => command.run(client).await,
+            (What::Publish(message), _) => Ok(message.run(client.shard).await),
         };
         done.unwrap_or_else(failed)
     }
-}
 
-/// Runs a command by itself. A plain GET is one read, and a plain SET one write.
-async fn run_alone(
-    command: &KeyCommand,
-    client: &KeyClient<'_>,
-    scope: Scope,
-) -> Result<Reply, Box<Failure>> {
-    match (&command.action, command.keys().next()) {
-        (Action::Get, Some(key)) => Ok(get_reply(current(&client.read(key).await?))),
-        (Action::Set(value, expiry), Some(key)) => {
-            let now_ms = match expiry {
-                Expiry::At(_) => client.shard.service.cluster.time_ms(),
-                _ => 0,
-            };
-            let content = expiry.begin(value.clone(), now_ms);
-            client.write_as(client.put_until(key, content, *expiry), REQUEST_MS).await?;
-            Ok(Reply::Ok)
-        }
-        (Action::Add(by), Some(key)) if client.merges(key) => add(client, key, *by).await,
-        _ => {
-            let mut listings = Vec::new();
-            loop {
-                match commit_one(client, command, &listings).await? {
-                    Ok(reply) => return Ok(reply),
-                    Err(pattern) => script::list_keys(client.shard, scope, pattern, &mut listings).await,
-                }
+    /// Runs a command by itself. GET and SET take the fast path.
+    async fn run_alone(
+        &self,
+        command: &KeyCommand,
+        for_round: &transact::Command,
+        client: &KeyClient<'_>,
+    ) -> Result<Reply, Box<Failure>> {
+        let (shard, Scope { r, w, .. }) = (client.shard, self.scope);
+        let is_past =
+            |expiry: &Expiry| matches!(expiry, Expiry::At(at) if *at <= shard.service.cluster.time_ms());
+        match (&command.action, command.keys().next()) {
+            // The steps that GRAMME.EXPLAIN shows of these are those of a get and a put.
+            (Action::Get | Action::Set(..), _) if self.explain => {
+                legacy::run_alone(command, client, self.scope).await
+            }
+            (Action::Get, Some(key)) => {
+                shard.reply_to(Request::GetString(Get { r, ..Get::new(key.clone()) })).await
+            }
+            (Action::Set(value, expiry), Some(key)) if !is_past(expiry) => {
+                let put = Put { w, ..client.put_until(key, Content::Value(value.clone()), *expiry) };
+                shard.reply_to(Request::SetString(Box::new(put))).await
+            }
+            _ => {
+                self.count_load(&shard.service);
+                let run = transact::Run {
+                    explain: self.explain,
+                    ..rounds::pipeline(shard, self.scope, vec![for_round.clone()])
+                };
+                let ran = Box::pin(rounds::run(shard, self.scope, run, None)).await?;
+                client.add_steps(ran.steps);
+                rounds::only_reply(ran.replies)
             }
         }
-    }
-}
-
-/// Lets the first home of a key add to it.
-async fn add(client: &KeyClient<'_>, key: &Key, by: i64) -> Result<Reply, Box<Failure>> {
-    needs_numbers(&client.shard.service).await?;
-    let put = Put { op: gramme_wire::Op::add(by), ..client.put(key, Content::Value(Bytes::new())) };
-    match client.write_as(put, REQUEST_MS).await {
-        Ok(done) => Ok(Reply::Integer(done.number.unwrap_or_default())),
-        Err(failure) => match failure.reason {
-            Reason::WrongType => Ok(Reply::Error(gramme_commands::WRONG_TYPE.into())),
-            Reason::NoSum(no_sum) => Ok(Reply::err(no_sum)),
-            Reason::Invalid(why) => Ok(Reply::err(why)),
-            _ => Err(failure),
-        },
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) async fn run(shard: &ShardHandle, scope: Scope, entry: &Entry, args: 
     let mut commands = Vec::new();
     for keys in args[1..].chunks(PART_ARGS) {
         let part = [&args[..1], keys].concat();
-        match Command::parse(entry, &part, &shard.service, scope) {
+        match Command::parse(entry, &part, shard, scope) {
             Some(Ok(command)) => commands.push(command),
             Some(Err(refusal)) => return refusal,
             None => return Reply::err("syntax error"),

@@ -1,18 +1,19 @@
-//! Runs the commands that a client has sent, several at the same time where that makes no difference.
+//! Runs the commands that a client has sent, in batches.
 
 use super::command::Command;
 use super::session::{Dispatched, Session};
 use super::slow::{Began, SLOW};
 use super::waiting::Waiting;
-use super::{ShardHandle, table};
+use super::{ShardHandle, legacy, rounds, table};
 use crate::mailbox::Door;
 use crate::metrics::Op;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::join_all;
+use gramme_core::Outcome;
 use gramme_core::limits::{UNREAD_CLIENT_BYTES_MAX, UNREAD_PAUSE_BYTES};
-use gramme_wire::Outgoing;
 use gramme_wire::resp::Reply;
 use gramme_wire::resp::{Parser, Replies};
+use gramme_wire::{Failure, Outgoing};
 use std::cell::Cell;
 use std::time::Instant;
 
@@ -102,7 +103,7 @@ pub(super) async fn take_commands(
     }
 }
 
-/// Commands that may run at the same time.
+/// Commands that run together.
 pub(super) struct Batch {
     commands: Vec<(Command, Began)>,
     /// How many keys its commands read. There is no limit for the first command.
@@ -119,22 +120,18 @@ impl Default for Batch {
 }
 
 impl Batch {
-    /// Returns whether a command may run at the same time as those in this batch.
+    /// Returns whether a command may run together with those in this batch.
     fn takes(&self, command: &Command) -> bool {
-        self.commands.len() < BATCH_MAX
-            && command.keys().count() <= BATCH_KEYS_MAX
-            && (self.commands.is_empty() || self.reads + reads_of(command) <= self.reads_max)
-            && (self.commands.is_empty() || !command.may_use_any_key())
-            && self.commands.iter().all(|(other, _)| {
-                if other.may_use_any_key()
-                    || other.keys().count() > BATCH_KEYS_MAX
-                    || other.publishes() != command.publishes()
-                {
-                    return false;
+        let Some((first, _)) = self.commands.first() else { return true };
+        let has_room = self.commands.len() < BATCH_MAX && self.reads + reads_of(command) <= self.reads_max;
+        has_room
+            && match (first.for_round(), command.for_round()) {
+                (Some(_), Some(_)) => true,
+                (None, None) => {
+                    self.commands.iter().all(|(other, _)| legacy::are_independent(other, command))
                 }
-                let independent = !command.writes() && !other.writes();
-                independent || !other.keys().any(|key| command.keys().any(|own| own == key))
-            })
+                _ => false,
+            }
     }
 
     fn add(&mut self, command: Command, began: Began) {
@@ -159,6 +156,10 @@ impl Batch {
                 let answer = command.run(shard).await;
                 reply(shard, session, out, command.op(), &began, &answer);
             }
+            (Some(first), _) if first.0.for_round().is_some() => {
+                let all: Vec<(Command, Began)> = std::iter::once(first).chain(commands).collect();
+                Box::pin(run_in_rounds(shard, session, out, &all)).await;
+            }
             (Some(first), _) => {
                 let all: Vec<(Command, Began)> = std::iter::once(first).chain(commands).collect();
                 // The replies are all in memory together. The client must learn what became of a write.
@@ -167,10 +168,7 @@ impl Batch {
                     let answer = command.run(shard).await;
                     let together = replied.get() + answer.size();
                     if together > UNREAD_CLIENT_BYTES_MAX && !command.writes() {
-                        return Reply::err(format_args!(
-                            "the replies of this pipeline would have more than {} MiB at once: send fewer large reads together",
-                            UNREAD_CLIENT_BYTES_MAX >> 20
-                        ));
+                        return too_many_replies();
                     }
                     replied.set(together);
                     answer
@@ -182,6 +180,53 @@ impl Batch {
             }
         }
     }
+}
+
+/// Runs neighbours in a pipeline in order, in as few rounds as their replies allow.
+async fn run_in_rounds(
+    shard: &ShardHandle,
+    session: &Session,
+    out: &mut Outgoing,
+    mut left: &[(Command, Began)],
+) {
+    left.iter().for_each(|(command, _)| command.count_load(&shard.service));
+    while let Some((first, _)) = left.first() {
+        let commands = left.iter().filter_map(|(command, _)| command.for_round().cloned()).collect();
+        let replies =
+            match rounds::run(shard, first.scope, rounds::pipeline(shard, first.scope, commands), None).await
+            {
+                Ok(ran) => ran.replies,
+                Err(failure) => {
+                    let outcome = |command: &Command| {
+                        if command.writes() { failure.outcome } else { Outcome::NotApplied }
+                    };
+                    let failed = |command| {
+                        Reply::Failed(Box::new(Failure { outcome: outcome(command), ..(*failure).clone() }))
+                    };
+                    left.iter().map(|(command, _)| failed(command)).collect()
+                }
+            };
+        for ((command, began), answer) in left.iter().zip(&replies) {
+            // The client must learn what became of a write.
+            let is_too_much = !command.writes() && out.remaining() + answer.size() > UNREAD_CLIENT_BYTES_MAX;
+            reply(
+                shard,
+                session,
+                out,
+                command.op(),
+                began,
+                is_too_much.then(too_many_replies).as_ref().unwrap_or(answer),
+            );
+        }
+        left = left.get(replies.len()..).unwrap_or_default();
+    }
+}
+
+fn too_many_replies() -> Reply {
+    Reply::err(format_args!(
+        "the replies of this pipeline would have more than {} MiB at once: send fewer large reads together",
+        UNREAD_CLIENT_BYTES_MAX >> 20
+    ))
 }
 
 fn reads_of(command: &Command) -> usize {
@@ -216,10 +261,8 @@ fn is_http(args: &[Bytes]) -> bool {
     is(b"post") || is(b"host:") || (args.len() == 3 && is_request())
 }
 
-/// How many commands of one client run at the same time.
-const BATCH_MAX: usize = 64;
-/// How many keys a command of a batch may have. A command with more keys runs by itself.
-const BATCH_KEYS_MAX: usize = 64;
+/// How many commands of one client run together.
+const BATCH_MAX: usize = 128;
 /// How many keys are read at the same time before the size of a value is known.
 const READS_FIRST: usize = 8;
 /// After how many bytes of commands the client gets its first answers.

@@ -12,6 +12,8 @@ pub(super) struct Scope {
     pub(super) is_closed: bool,
     /// Whether the user may use only some keys of the database.
     pub(super) has_limits: bool,
+    /// Whether the user may not publish on every channel.
+    pub(super) has_closed_channels: bool,
     /// R and W for commands that do not name them. With `None` the bucket's settings apply.
     pub(super) r: Option<Level>,
     pub(super) w: Option<Level>,

@@ -5,7 +5,6 @@ use super::session::Session;
 use super::{ShardHandle, keyspace, word};
 use crate::service::Service;
 use bytes::Bytes;
-use gramme_commands::KeyCommand;
 use gramme_commands::script::{self, ScriptCache, Text};
 use gramme_commands::table::Entry;
 use gramme_core::gossip::user::Right;
@@ -29,21 +28,15 @@ impl Scripts {
     }
 }
 
-/// Reads `EVAL script numkeys key... arg...` or one of its kin.
-pub(super) fn parse(
-    entry: &Entry,
-    args: &[Bytes],
-    service: &Service,
-    scope: Scope,
-) -> Result<KeyCommand, Reply> {
+/// Finds the script of `EVAL script numkeys key... arg...` or one of its kin.
+pub(super) fn text_of(entry: &Entry, args: &[Bytes], service: &Service) -> Result<Text, Reply> {
     script::keys_among(args)?;
     let scripts = &service.redis.scripts;
     let text = match entry.name.starts_with("evalsha") {
         true => scripts.lock().find(&word(&args[1])),
         false => Some(scripts.keep(&args[1])),
     };
-    let text = text.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into()))?;
-    script::parse(entry, args, text, scope.bucket(), scope.has_limits)
+    text.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into()))
 }
 
 /// Runs KEYS for a script, and adds the reply to those that the script gets when it runs again.

@@ -234,7 +234,12 @@ impl Session {
                 !who.is_admin()
                     && ![Right::Read, Right::Write].iter().all(|&right| who.may_with(right, bucket, b""))
             });
-        match Command::parse(entry, args, &shard.service, Scope { has_limits, ..self.scope }) {
+        let has_closed_channels = matches!(entry.run, Run::Script)
+            && self
+                .who
+                .as_ref()
+                .is_some_and(|who| !who.is_admin() && !who.may_with(Right::Write, rights::CHANNELS, b""));
+        match Command::parse(entry, args, shard, Scope { has_limits, has_closed_channels, ..self.scope }) {
             Some(Ok(command)) if explain => Dispatched::Data(command.explained()),
             Some(Ok(command)) => Dispatched::Data(command),
             Some(Err(answer)) => Dispatched::Answered(answer),

@@ -1,47 +1,21 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH. Each connection keeps the commands that its client queues, and the keys
 //! that its client watches.
 
-use super::ShardHandle;
-use super::command::{Command, failed};
+mod exec;
+
 use super::handlers::ReplyFuture;
-use super::session::{Dispatched, Session, help};
-use crate::keys::{Committed, Found, KeyClient, Refusal, TOGETHER, Turn, commit, current};
+use super::session::{Session, help};
+use super::{ShardHandle, legacy, rounds};
 use bytes::Bytes;
-use futures_util::future::join_all;
 use gramme_commands::table::{self, Entry};
-use gramme_commands::{Budget, Exceeded, KeyCommand};
 use gramme_core::Key;
 use gramme_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX, WATCHED_KEYS_MAX};
-use gramme_node::request::Got;
 use gramme_wire::resp::Reply;
-use gramme_wire::{Failure, Reason};
+use gramme_wire::transact;
 use std::collections::BTreeMap;
 
 /// The keys that a client watches, with what it saw.
-pub(super) type Watched = BTreeMap<Key, Seen>;
-
-/// What a client saw of a key.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seen {
-    is_there: bool,
-    /// The tag of the record; `None` if the record is empty.
-    tag: Option<u64>,
-}
-
-impl Seen {
-    fn of(got: &Got) -> Seen {
-        let is_known = !got.record.siblings().is_empty();
-        Seen { is_there: current(got).sibling().is_some(), tag: is_known.then(|| got.record.tag()) }
-    }
-
-    /// Returns whether somebody has written the key since it was seen, or its value has expired. `now` is what the key
-    /// holds now.
-    fn has_become(self, now: Seen) -> bool {
-        // Homes remove a tombstone after a while. This does not count as a change.
-        let is_forgotten = !self.is_there && now.tag.is_none();
-        self != now && !is_forgotten
-    }
-}
+pub(super) type Watched = BTreeMap<Key, transact::Watched>;
 
 /// The commands of a connection since MULTI.
 #[derive(Default)]
@@ -160,10 +134,13 @@ pub(super) fn watch<'a>(
         if session.watched.len() + keys.len() > WATCHED_KEYS_MAX {
             return Reply::err(format_args!("a client may watch {WATCHED_KEYS_MAX} keys"));
         }
-        let client = session.scope.client(shard, false);
-        match look(&client, &keys).await {
-            Ok(found) => {
-                session.watched.extend(found.into_iter().map(|(key, got)| (key.detached(), Seen::of(&got))));
+        let seen = match shard.has_rounds(session.scope.bucket()) {
+            true => rounds::watch(shard, session.scope, &keys).await,
+            false => legacy::transaction::watch(&session.scope.client(shard, false), &keys).await,
+        };
+        match seen {
+            Ok(seen) => {
+                session.watched.extend(seen.into_iter().map(|seen| (seen.key.clone(), seen)));
                 Reply::Ok
             }
             Err(failure) => Reply::Failed(failure),
@@ -171,139 +148,27 @@ pub(super) fn watch<'a>(
     })
 }
 
-async fn look(client: &KeyClient<'_>, keys: &[Key]) -> Result<Found, Box<Failure>> {
-    let mut found = Found::new();
-    for some in keys.chunks(TOGETHER) {
-        for (key, got) in some.iter().zip(join_all(some.iter().map(|key| client.read(key))).await) {
-            found.insert(key.clone(), got?);
-        }
-    }
-    Ok(found)
-}
-
 /// `EXEC`.
 pub(super) fn exec<'a>(session: &'a mut Session, shard: &'a ShardHandle, _: &'a [Bytes]) -> ReplyFuture<'a> {
     Box::pin(async move {
         let Some(queue) = session.queue.take() else { return Reply::err("EXEC without MULTI") };
-        let watched = std::mem::take(&mut session.watched);
+        let watched: Vec<_> = std::mem::take(&mut session.watched).into_values().collect();
         if queue.is_refused {
             return Reply::Error("EXECABORT Transaction discarded because of previous errors.".into());
         }
         let before = session.scope;
-        let client = before.client(shard, false);
-        let found = match look(&client, &watched.keys().cloned().collect::<Vec<_>>()).await {
-            Ok(found) => found,
-            Err(failure) => return Reply::Failed(failure),
+        let buckets = || watched.iter().map(|watched| watched.key.bucket()).chain([before.bucket()]);
+        let has_rounds = buckets().all(|bucket| shard.has_rounds(bucket));
+        let result = match has_rounds {
+            true => exec::run(session, shard, queue.commands, watched).await,
+            false => legacy::transaction::exec(session, shard, queue.commands, watched).await,
         };
-        if watched.iter().any(|(key, seen)| found.get(key).is_none_or(|got| seen.has_become(Seen::of(got)))) {
-            return Reply::NoArray;
+        if result.is_err() {
+            session.scope = before;
         }
-        let replied = queue.commands.len() * RESERVED_BYTES;
-        let mut run =
-            Run { shard, found, waiting: Vec::new(), answers: Vec::new(), replied, has_written: false };
-        match run.all(session, queue.commands).await {
-            Ok(()) => Reply::Array(run.answers),
-            Err(refusal) => {
-                session.scope = before;
-                match refusal {
-                    Refusal::Changed => Reply::NoArray,
-                    Refusal::Failed(failure) => failed(failure),
-                }
-            }
-        }
+        result.map_or_else(|refusal| refusal, Reply::Array)
     })
 }
 
-struct Run<'c> {
-    shard: &'c ShardHandle,
-    /// What the watched keys hold. Once the transaction may have changed a key, it is an ordinary one.
-    found: Found,
-    /// Commands over keys that will run together.
-    waiting: Vec<Command>,
-    answers: Vec<Reply>,
-    /// The size of the answers, and what is reserved for the commands that have none yet.
-    replied: usize,
-    has_written: bool,
-}
-
-impl Run<'_> {
-    /// Runs the commands in order. Commands over keys that follow each other run together, and all others run one by
-    /// one.
-    async fn all(&mut self, session: &mut Session, commands: Vec<Vec<Bytes>>) -> Result<(), Refusal> {
-        let max = Budget::new(self.shard.service.memory.budget.buffer_bytes(usize::MAX), 0).reply_bytes_max();
-        let mut turn = Turn::begin();
-        for args in &commands {
-            turn.step().await;
-            let dispatched = match session.open_database(self.shard, args).await {
-                Some(refusal) => Dispatched::Answered(refusal),
-                None => session.dispatch(self.shard, args),
-            };
-            let dispatched = match dispatched {
-                Dispatched::Data(command) if command.for_transaction().is_some() => {
-                    self.waiting.push(command);
-                    continue;
-                }
-                other => other,
-            };
-            self.as_one(session).await?;
-            let writes = table::find(&args[0]).is_some_and(Entry::writes);
-            let mut answer = match dispatched {
-                Dispatched::Data(command) => {
-                    self.has_written |= writes;
-                    command.keys().filter(|_| writes).for_each(|key| _ = self.found.remove(key));
-                    command.run(self.shard).await
-                }
-                Dispatched::Session(entry) => {
-                    self.has_written |= writes;
-                    self.found.retain(|_, _| !writes);
-                    session.execute(self.shard, entry, args).await
-                }
-                Dispatched::Answered(answer) => answer,
-            };
-            // The client must learn what became of a write.
-            if !writes && answer.size() > RESERVED_BYTES && self.replied + answer.size() > max {
-                answer = Exceeded::ReplyBytes(max).into();
-            }
-            self.add_answer(answer);
-        }
-        self.as_one(session).await
-    }
-
-    fn add_answer(&mut self, answer: Reply) {
-        self.replied = self.replied - RESERVED_BYTES + answer.size();
-        self.answers.push(answer);
-    }
-
-    /// Runs the commands in `waiting` together. If that fails and the transaction has written nothing yet, the whole
-    /// transaction is refused. If it has written something, each of these commands gets the error as its answer.
-    async fn as_one(&mut self, session: &Session) -> Result<(), Refusal> {
-        let waiting = std::mem::take(&mut self.waiting);
-        let commands: Vec<&KeyCommand> = waiting.iter().filter_map(Command::for_transaction).collect();
-        if commands.is_empty() {
-            return Ok(());
-        }
-        let client = session.scope.client(self.shard, false);
-        let found = self.found.clone();
-        let is_watched = |key: &Key| self.found.contains_key(key);
-        let replied = self.replied - commands.len() * RESERVED_BYTES;
-        match commit(&client, &commands, found, &is_watched, replied, None).await {
-            Ok(Committed { answers, changed, .. }) => {
-                answers.into_iter().for_each(|answer| self.add_answer(answer.unwrap_or_else(failed)));
-                self.has_written |= !changed.is_empty();
-                changed.iter().for_each(|key| _ = self.found.remove(key));
-            }
-            Err(refusal) if !self.has_written => return Err(refusal),
-            Err(Refusal::Changed) => {
-                let changed = Failure::not_applied(Reason::Unexpected);
-                commands.iter().for_each(|_| self.add_answer(Reply::Failed(Box::new(changed.clone()))));
-            }
-            Err(Refusal::Failed(failure)) => {
-                commands.iter().for_each(|_| self.add_answer(Reply::Failed(failure.clone())));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// The room that each command has in the reply of EXEC, however large the answers before it are: enough for an error.
-const RESERVED_BYTES: usize = 256;
+/// The room that each command has in the reply of EXEC, however large the replies before it are: enough for an error.
+pub(super) const RESERVED_BYTES: usize = 256;

@@ -1,0 +1,277 @@
+//! Runs the commands of a round on the values that its executor has locked (`docs/commands.md#rounds`).
+//!
+//! All runs of a round share one draft, so a hundred INCRs become one addition. A key that is not locked yet is looked up outside,
+//! where the executor guesses its value or waits for its lock. Nothing here has an effect: the executor may throw the result away.
+
+mod program;
+mod values;
+
+pub use program::{Program, Route, route};
+pub use values::{Locked, Locks, Outside};
+
+use crate::{Budget, Change, Draft, Exceeded, Interrupt, Over, new_sibling, script, seed_of};
+use bytes::Bytes;
+use gramme_core::bucket::BucketSettings;
+use gramme_core::collection::{self, To, elements_of};
+use gramme_core::limits::ROUND_OUTPUT_BYTES;
+use gramme_core::{Content, Key, Sibling};
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{End, Grant, Ran, Refused, Taken};
+use gramme_wire::{Failure, Reason};
+use program::Step;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use values::Values;
+
+/// What the commands of a round depend on, beside their keys.
+#[derive(Clone)]
+pub struct Conditions {
+    /// The settings of each database that the commands use.
+    pub settings: BTreeMap<u8, BucketSettings>,
+    pub now_ms: u64,
+    pub script_limits: script::Limits,
+    /// The elements that a command may visit.
+    pub visits_max: usize,
+    /// Whether a command that exceeds these limits gets an error. Otherwise it is [`Outcome::Slow`].
+    pub are_limits_final: bool,
+}
+
+/// The result of running all programs once.
+#[derive(Default)]
+pub struct Executed {
+    /// One for each program.
+    pub outcomes: Vec<Outcome>,
+    pub changes: BTreeMap<Key, Change>,
+    /// The keys of commands that write and use several keys.
+    pub transaction_keys: BTreeSet<Key>,
+    /// The keys that were looked up outside, with what was found.
+    pub looked_up: BTreeMap<Key, Grant>,
+    /// What scripts have published: channels and messages.
+    pub messages: Vec<(Bytes, Bytes)>,
+}
+
+pub enum Outcome {
+    Finished(Finished),
+    /// The round has enough replies and writes without this program, which has not run.
+    Deferred,
+    /// The program needs more time than the conditions allow. It has changed nothing.
+    Slow,
+}
+
+pub struct Finished {
+    pub result: Result<Ran, Box<Failure>>,
+    /// The positions of the commands that have changed something; for MULTI only its first.
+    pub writers: Vec<usize>,
+    /// What a blocking command takes.
+    pub taken: Option<Taken>,
+    /// Whether it has used a key that was not locked.
+    pub has_new_keys: bool,
+}
+
+/// Runs the programs in order. Calls `pause` between two commands.
+pub async fn execute(
+    programs: &[&Program],
+    locks: &Locks,
+    conditions: &Conditions,
+    outside: &mut dyn Outside,
+    pause: impl AsyncFnMut(),
+) -> Executed {
+    let values = Values::new(locks, outside);
+    let mut source = &values;
+    let draft = Draft::new(&mut source, conditions.now_ms, conditions.script_limits);
+    let mut round = Round {
+        draft,
+        values: &values,
+        conditions,
+        pause,
+        output_bytes: 0,
+        transaction_keys: BTreeSet::new(),
+    };
+    let mut outcomes = Vec::with_capacity(programs.len());
+    for program in programs {
+        outcomes.push(round.run(program).await);
+    }
+    let Round { draft, transaction_keys, .. } = round;
+    let (changes, messages) = draft.finish();
+    Executed { outcomes, changes, transaction_keys, looked_up: values.into_looked_up(), messages }
+}
+
+struct Round<'r, 'v, P> {
+    draft: Draft<'r>,
+    values: &'r Values<'v>,
+    conditions: &'r Conditions,
+    pause: P,
+    /// The size of the replies and writes so far.
+    output_bytes: usize,
+    transaction_keys: BTreeSet<Key>,
+}
+
+/// Why commands that are all or nothing have changed nothing.
+enum Stop {
+    Failed(Box<Failure>),
+    Ended(End),
+    Slow,
+}
+
+impl<P: AsyncFnMut()> Round<'_, '_, P> {
+    async fn run(&mut self, program: &Program) -> Outcome {
+        let (run, count) = (program.run(), program.steps.len());
+        let (mut ran, mut writers) = (Ran::new(Vec::with_capacity(count), End::Complete), Vec::new());
+        let before = self.blocked_on(program);
+        let mut failure = None;
+        let (units, length) = if run.is_multi { (1, count) } else { (count, 1) };
+        for position in 0..units {
+            if self.output_bytes > ROUND_OUTPUT_BYTES {
+                ran.end = End::Paused;
+                if position == 0 {
+                    return Outcome::Deferred;
+                }
+                break;
+            }
+            match self.run_atomically(program, position..position + length, &mut ran.replies).await {
+                Ok(has_written) => writers.extend(has_written.then_some(position)),
+                Err(Stop::Failed(why)) if run.is_multi => failure = Some(why),
+                Err(Stop::Failed(why)) => ran.replies.push(Reply::Failed(why)),
+                Err(Stop::Slow) if position == 0 => return Outcome::Slow,
+                Err(Stop::Slow) => ran.end = End::Paused,
+                Err(Stop::Ended(end)) => ran.end = end,
+            }
+            if ran.end != End::Complete {
+                break;
+            }
+        }
+        if program.is_cut && ran.end == End::Complete {
+            ran.end = End::Paused;
+        }
+        let (taken, has_new_keys) = (self.taken(before), self.values.take_has_new_keys(program));
+        Outcome::Finished(Finished { result: failure.map_or(Ok(ran), Err), writers, taken, has_new_keys })
+    }
+
+    /// Runs commands that are all or nothing, and appends their replies. Returns whether they have changed something.
+    async fn run_atomically(
+        &mut self,
+        program: &Program,
+        positions: Range<usize>,
+        replies: &mut Vec<Reply>,
+    ) -> Result<bool, Stop> {
+        let (run, replied) = (program.run(), replies.len());
+        let budget = Budget::new(run.buffer_bytes_max as usize, run.replied_bytes as usize);
+        self.draft.begin_alone(budget.with_visits_max(self.conditions.visits_max));
+        let mut result = self.check_watched(program);
+        for position in positions.clone() {
+            if result.is_err() {
+                break;
+            }
+            result = self.run_step(program, position).map(|reply| replies.push(reply));
+            (self.pause)().await;
+        }
+        if let Err(stop) = result.and_then(|()| self.check_changes(program)) {
+            self.draft.undo();
+            replies.truncate(replied);
+            return Err(stop);
+        }
+        self.output_bytes += self.draft.budget.replied() + self.draft.pending_bytes();
+        let written = self.draft.changed_since_checkpoint().count();
+        let declared = || program.steps[positions.clone()].iter().flat_map(Step::keys);
+        let changed = || self.draft.changed_since_checkpoint().map(|(key, _)| key);
+        if changed().next().is_some_and(|first| written > 1 || declared().any(|key| key != first)) {
+            self.transaction_keys.extend(changed().chain(declared()).cloned());
+        }
+        let has_written = written > 0 || self.draft.has_published_since_checkpoint();
+        self.draft.keep_changes();
+        Ok(has_written)
+    }
+
+    fn run_step(&mut self, program: &Program, position: usize) -> Result<Reply, Stop> {
+        let (run, draft) = (program.run(), &mut self.draft);
+        let reply = match &program.steps[position] {
+            Step::Refused(reply) => reply.clone(),
+            Step::Watch(keys) => {
+                let seen =
+                    keys.iter().map(|key| Ok(self.values.watched(key, self.conditions.now_ms)?.to_reply()));
+                Reply::Array(seen.collect::<Result<_, _>>().map_err(Stop::Failed)?)
+            }
+            Step::Keys(command) => {
+                let sent = &run.commands[position];
+                draft.ttl_ms = self.conditions.settings[&sent.database].ttl_ms;
+                draft.listings.clone_from(&sent.listings);
+                draft.may_publish = sent.may_publish;
+                draft.run(command, seed_of(run.seed, position))
+            }
+        };
+        let (interrupt, exceeded) = (draft.take_interrupt(), draft.budget.exceeded());
+        if let Some(failure) = self.values.take_failure() {
+            return Err(Stop::Failed(failure));
+        }
+        match (interrupt, exceeded) {
+            (Some(Interrupt::NeedsListing(pattern)), _) => {
+                Err(Stop::Ended(End::NeedsListing(position as u32, pattern)))
+            }
+            (Some(Interrupt::ScriptLimit), _) | (_, Some(Exceeded::Visits(_)))
+                if !self.conditions.are_limits_final =>
+            {
+                Err(Stop::Slow)
+            }
+            (_, Some(limit)) => Err(Stop::Failed(Box::new(Failure::invalid(limit)))),
+            _ => Ok(reply),
+        }
+    }
+
+    fn check_watched(&self, program: &Program) -> Result<(), Stop> {
+        for seen in &program.run().watched {
+            let now = self.values.watched(&seen.key, self.conditions.now_ms).map_err(Stop::Failed)?;
+            if seen.differs_from(&now) || self.draft.change_of(&seen.key).is_some() {
+                return Err(Stop::Ended(End::Aborted));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses the changes since the checkpoint if a primary would refuse one of them. Otherwise the others would be stored without it.
+    fn check_changes(&self, program: &Program) -> Result<(), Stop> {
+        let refuse = |reason| Stop::Failed(Box::new(Failure::not_applied(reason)));
+        for (key, change) in self.draft.changed_since_checkpoint() {
+            let settings = &self.conditions.settings[&program.database_of(key)];
+            change.check_size(settings.value_bytes_max).map_err(refuse)?;
+            if settings.require_context && change.over == Over::Anything && change.edits.is_none() {
+                return Err(refuse(Reason::ContextRequired));
+            }
+            let Some(grant) = self.values.grant_for_change(key).map_err(Stop::Failed)? else { continue };
+            if let Some((refused, reason)) = grant.refusal.as_deref()
+                && match refused {
+                    Refused::All => true,
+                    Refused::Growth => change.grows(grant.value.as_ref()),
+                    Refused::Additions => change.sum.is_some(),
+                }
+            {
+                return Err(refuse(reason.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what the keys of a blocking command hold before it runs.
+    fn blocked_on(&mut self, program: &Program) -> Vec<(Key, Option<Sibling>)> {
+        let keys = program.steps.iter().filter(|_| program.run().is_blocking).flat_map(Step::keys);
+        let before = keys.map(|key| (key.clone(), self.draft.peek(key).cloned())).collect();
+        self.values.take_failure();
+        before
+    }
+
+    /// Returns the elements that have left these keys. An element that moves to another place is in no danger.
+    fn taken(&mut self, before: Vec<(Key, Option<Sibling>)>) -> Option<Taken> {
+        let nothing = new_sibling(Content::Tombstone, 0, 0);
+        let mut changed = before.into_iter().filter_map(|(key, before)| {
+            let after = self.draft.change_of(&key)?;
+            let edits = collection::difference(before.as_ref().unwrap_or(&nothing), &after.sibling)?;
+            (!edits.list.is_empty()).then_some((key, before, edits))
+        });
+        let ((key, before, edits), None) = (changed.next()?, changed.next()) else { return None };
+        let elements = elements_of(before.as_ref()?)?;
+        let gone = edits.list.into_iter().map(|edit| {
+            let value = elements.get(&edit.name).filter(|_| edit.to == To::Gone)?;
+            Some((edit.name, value))
+        });
+        Some(Taken { key, kind: edits.kind, elements: gone.collect::<Option<_>>()? })
+    }
+}

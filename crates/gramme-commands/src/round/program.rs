@@ -1,0 +1,189 @@
+//! A run whose commands are parsed, and the queue in which it waits.
+
+use crate::errors::wrong_number;
+use crate::script::{self, ScriptCache, Text};
+use crate::table::{self, Entry};
+use crate::{KeyCommand, Looks, word};
+use bytes::Bytes;
+use gramme_core::Key;
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Command, Read, Run};
+use std::sync::Arc;
+
+pub struct Program {
+    run: Arc<Run>,
+    /// One for each command.
+    pub(super) steps: Vec<Step>,
+    /// Whether the door has sent more commands than these.
+    pub(super) is_cut: bool,
+}
+
+pub(super) enum Step {
+    Keys(KeyCommand),
+    Watch(Vec<Key>),
+    /// The command has its reply without any key.
+    Refused(Reply),
+}
+
+impl Program {
+    /// Parses the commands of a run. Remembers the scripts that it brings, and returns `None` if it names one that is not known.
+    pub fn parse(mut run: Arc<Run>, scripts: &mut ScriptCache) -> Option<Program> {
+        for position in 0..run.commands.len() {
+            let command = &run.commands[position];
+            let Some(name) = script_name(command) else { continue };
+            match &command.script {
+                Some(source) => scripts.keep(&Text { source: source.clone(), name }),
+                None => Arc::make_mut(&mut run).commands[position].script = Some(scripts.find(&name)?.source),
+            }
+        }
+        Some(Program::new(run))
+    }
+
+    /// Parses the commands of a run that has the texts of all its scripts.
+    pub fn new(run: Arc<Run>) -> Program {
+        let steps =
+            run.commands.iter().map(|command| Step::parse(command).unwrap_or_else(Step::Refused)).collect();
+        Program { run, steps, is_cut: false }
+    }
+
+    pub fn run(&self) -> &Arc<Run> {
+        &self.run
+    }
+
+    /// Returns the first half of a pipeline, after which its door sends the rest again; `None` if the run cannot be divided.
+    pub fn first_half(&self) -> Option<Program> {
+        let commands = self
+            .run
+            .commands
+            .get(..self.steps.len() / 2)
+            .filter(|half| !half.is_empty() && !self.run.is_multi)?;
+        let run = Run { commands: commands.to_vec(), watched: Vec::new(), ..*self.run };
+        Some(Program { is_cut: true, ..Program::new(Arc::new(run)) })
+    }
+
+    /// Returns a function that makes this program again on another thread.
+    pub fn for_thread(&self) -> impl FnOnce() -> Program + Send + use<> {
+        let (run, is_cut) = (self.run.clone(), self.is_cut);
+        move || Program { is_cut, ..Program::new(run) }
+    }
+
+    /// Returns the keys that the commands name, each with what they must know of it. A key may come several times.
+    pub fn keys(&self) -> impl Iterator<Item = (&Key, Read)> {
+        let named = self.steps.iter().flat_map(|step| step.keys().map(|key| (key, step.read())));
+        named.chain(self.run.watched.iter().map(|watched| (&watched.key, Read::Presence)))
+    }
+
+    /// Whether it may change a key, or publish.
+    pub fn writes(&self) -> bool {
+        self.commands().any(KeyCommand::writes)
+    }
+
+    pub fn may_use_any_key(&self) -> bool {
+        self.commands().any(KeyCommand::may_use_any_key)
+    }
+
+    /// Returns the number of the database that has this key of one of the commands.
+    pub(super) fn database_of(&self, key: &Key) -> u8 {
+        let number = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
+        number.expect("commands use only keys of databases") as u8
+    }
+
+    fn commands(&self) -> impl Iterator<Item = &KeyCommand> {
+        self.steps.iter().filter_map(|step| if let Step::Keys(command) = step { Some(command) } else { None })
+    }
+}
+
+impl Step {
+    fn parse(command: &Command) -> Result<Step, Reply> {
+        let (words, bucket) = (&command.words, command.bucket());
+        let not_for_rounds = || Reply::err("this is no command over keys");
+        let entry = table::find(&words[0]).ok_or_else(not_for_rounds)?;
+        if !entry.takes(words.len()) {
+            return Err(wrong_number(entry.name));
+        }
+        if entry.name == "watch" {
+            let keys = words[1..].iter().map(|name| Key::new(bucket, name).map_err(Reply::err));
+            return keys.collect::<Result<_, _>>().map(Step::Watch);
+        }
+        if let table::Run::Script = entry.run {
+            let text = match command.script.clone().zip(script_name(command)) {
+                Some((source, name)) => Text { source, name },
+                None => Text::new(words[1].clone()),
+            };
+            return script::parse(entry, words, text, bucket, command.declared_only).map(Step::Keys);
+        }
+        KeyCommand::parse(entry, bucket, words).ok_or_else(not_for_rounds)?.map(Step::Keys)
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        let (named, watched) = match self {
+            Step::Keys(command) => (&command.keys[..], &[][..]),
+            Step::Watch(keys) => (&[][..], &keys[..]),
+            Step::Refused(_) => (&[][..], &[][..]),
+        };
+        named.iter().flatten().chain(watched)
+    }
+
+    fn read(&self) -> Read {
+        let Step::Keys(command) = self else { return Read::Presence };
+        match command.looks() {
+            Looks::Nothing => Read::Nothing,
+            Looks::Hopes | Looks::Presence => Read::Presence,
+            Looks::Values | Looks::Anything => Read::Value,
+        }
+    }
+}
+
+/// Returns the SHA-1 by which an EVALSHA or EVALSHA_RO names its script.
+fn script_name(command: &Command) -> Option<String> {
+    let is_named = command.words[0].get(..7).is_some_and(|start| start.eq_ignore_ascii_case(b"evalsha"));
+    command.words.get(1).filter(|_| is_named).map(word)
+}
+
+/// What a door must know to send a run.
+pub struct Route {
+    /// The name of its queue. The run goes to the primary that a key of this name would have. With `None` it stays at the door.
+    pub queue: Option<Key>,
+    /// Whether it may change something.
+    pub writes: bool,
+    pub has_scripts: bool,
+}
+
+/// Chooses the queue of a run (`docs/commands.md#where-a-command-runs`). Runs that are likely to use the same keys meet in one queue,
+/// and share its rounds. The choice affects only speed.
+pub fn route(run: &Run) -> Route {
+    let (mut writes, mut has_scripts, mut is_plain) = (false, false, true);
+    let (mut first, mut shared, mut has_several) = (None::<(&str, &Bytes)>, 0, false);
+    for command in &run.commands {
+        let entry = table::find(&command.words[0]).filter(|entry| entry.takes(command.words.len()));
+        let Some(entry) = entry else { continue };
+        let is_script = matches!(entry.run, table::Run::Script);
+        (writes, has_scripts) = (writes || entry.writes(), has_scripts || is_script);
+        is_plain &= is_plain_command(entry, &command.words);
+        let declared = if is_script { script::keys_among(&command.words).unwrap_or_default() } else { &[] };
+        for key in entry.keys_among(&command.words).chain(declared) {
+            let Some((_, first)) = first else {
+                (first, shared) = (Some((command.bucket(), key)), key.len());
+                continue;
+            };
+            has_several |= key != first;
+            shared = first[..shared].iter().zip(key.iter()).take_while(|(one, other)| one == other).count();
+        }
+    }
+    let queue = first.filter(|_| !(has_several && is_plain)).and_then(|(bucket, first)| {
+        let is_grouped = has_several && (has_scripts || run.commands.len() > 1);
+        let colon = first[..shared].iter().rposition(|&byte| byte == b':').filter(|_| is_grouped);
+        Key::new(bucket, colon.map_or(&first[..], |at| &first[..=at])).ok()
+    });
+    Route { queue, writes, has_scripts }
+}
+
+/// Whether a command treats each of its keys for itself, so that it gains nothing from meeting others in a queue.
+fn is_plain_command(entry: &Entry, words: &[Bytes]) -> bool {
+    match entry.name {
+        "set" => !words[3..].iter().any(|option| matches!(&*word(option), "nx" | "xx" | "get" | "keepttl")),
+        "setex" | "psetex" | "mset" | "del" | "unlink" | "watch" => true,
+        _ => !entry.writes() && !matches!(entry.run, table::Run::Script),
+    }
+}

@@ -1,0 +1,96 @@
+//! Where the commands of a round get what keys hold.
+
+use super::Program;
+use crate::Source;
+use bytes::Bytes;
+use gramme_core::locks::Address;
+use gramme_core::{Key, Sibling};
+use gramme_wire::Failure;
+use gramme_wire::transact::{Grant, Watched};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+/// The keys that a round has locked.
+pub type Locks = BTreeMap<Key, Locked>;
+
+#[derive(Clone, Debug)]
+pub struct Locked {
+    pub primary: Address,
+    /// What the key holds, or why the primary could not read it.
+    pub grant: Result<Grant, Box<Failure>>,
+}
+
+/// What commands may ask of their executor while they run.
+pub trait Outside {
+    /// Returns what a key that is not locked holds, or a guess at that.
+    fn look_up(&mut self, key: &Key) -> Result<Grant, Box<Failure>>;
+
+    /// Returns how many clients of the executor's node would get a message of this channel.
+    fn subscribers(&mut self, channel: &Bytes) -> u64;
+}
+
+pub(super) struct Values<'v> {
+    locks: &'v Locks,
+    outside: RefCell<&'v mut dyn Outside>,
+    looked_up: RefCell<BTreeMap<Key, Grant>>,
+    has_new_keys: Cell<bool>,
+    /// Why a key of the running command could not be read.
+    failure: RefCell<Option<Box<Failure>>>,
+}
+
+impl<'v> Values<'v> {
+    pub(super) fn new(locks: &'v Locks, outside: &'v mut dyn Outside) -> Values<'v> {
+        let (looked_up, has_new_keys, failure) = Default::default();
+        Values { locks, outside: RefCell::new(outside), looked_up, has_new_keys, failure }
+    }
+
+    /// Returns what a client that watches a key sees of it. The round has locked the key before its first command.
+    pub(super) fn watched(&self, key: &Key, now_ms: u64) -> Result<Watched, Box<Failure>> {
+        let grant = self.locks[key].grant.as_ref().map_err(Clone::clone)?;
+        let has_value = grant.value.as_ref().is_some_and(|value| value.is_live(now_ms));
+        Ok(Watched { key: key.clone(), has_value, tag: grant.tag })
+    }
+
+    /// Returns the grant of a key that a command changes; `None` if the key has yet to be locked.
+    pub(super) fn grant_for_change(&self, key: &Key) -> Result<Option<&Grant>, Box<Failure>> {
+        let locked = self.locks.get(key);
+        self.has_new_keys.set(self.has_new_keys.get() || locked.is_none());
+        locked.map(|locked| locked.grant.as_ref().map_err(Clone::clone)).transpose()
+    }
+
+    pub(super) fn take_failure(&self) -> Option<Box<Failure>> {
+        self.failure.take()
+    }
+
+    /// Returns whether the program that has just run has used a key that is not locked.
+    pub(super) fn take_has_new_keys(&self, program: &Program) -> bool {
+        self.has_new_keys.take() && program.may_use_any_key()
+    }
+
+    pub(super) fn into_looked_up(self) -> BTreeMap<Key, Grant> {
+        self.looked_up.into_inner()
+    }
+}
+
+impl Source for &Values<'_> {
+    fn load(&mut self, key: &Key) -> Option<Option<Sibling>> {
+        let value = match self.locks.get(key) {
+            Some(locked) => locked.grant.as_ref().map(|grant| grant.value.clone()).map_err(Clone::clone),
+            None => self.outside.borrow_mut().look_up(key).map(|grant| {
+                self.has_new_keys.set(true);
+                let value = grant.value.clone();
+                self.looked_up.borrow_mut().insert(key.clone(), grant);
+                value
+            }),
+        };
+        value.map_err(|failure| self.failure.replace(Some(failure))).ok()
+    }
+
+    fn reads_later(&self) -> bool {
+        false
+    }
+
+    fn subscribers(&mut self, channel: &Bytes) -> Option<u64> {
+        Some(self.outside.borrow_mut().subscribers(channel))
+    }
+}

@@ -1,0 +1,42 @@
+//! The limits and timeouts of rounds, in which Redis commands run (`docs/commands.md`).
+
+/// A node goes on without a peer that has answered no ping for so many milliseconds.
+pub const SILENCE_MS: u64 = 300;
+/// A command that has not begun to commit after so many milliseconds fails. Scripts and large commands get more.
+pub const ROUND_MS: u64 = 10_000;
+/// How much longer a door waits for a commit, and a primary keeps its locks.
+pub const COMMIT_WAIT_MS: u64 = 5000;
+/// A round goes on without a door that has not answered a claim for so many milliseconds.
+pub const CLAIM_MS: u64 = 100;
+/// After a round has waited so long for a lock, the commands that do not need this lock go on separately.
+pub const BLOCKED_MS: u64 = 20;
+/// Work that may keep a node busy for so many milliseconds is announced, so that nobody takes the node for lost.
+pub const BUSY_FROM_MS: u64 = 100;
+/// Runs in one round.
+pub const ROUND_RUNS_MAX: usize = 256;
+/// Bytes of commands after which a round takes no further run.
+pub const ROUND_INPUT_BYTES: usize = 1 << 20;
+/// Bytes of replies and writes after which the remaining commands move to another round.
+pub const ROUND_OUTPUT_BYTES: usize = 4 << 20;
+/// Keys in one request for locks, and changes in one commit. A round with more sends several.
+pub const LOCK_KEYS_MAX: usize = 2048;
+/// Bytes of values after which a primary continues its grant in another message.
+pub const GRANTED_BYTES: usize = 1 << 20;
+/// Bytes of changes after which a commit waits for its primaries before it sends more.
+pub const COMMIT_BYTES_MAX: usize = 4 << 20;
+/// Bytes of a round's transactions up to which other nodes keep a copy, to finish them if the executor is lost.
+pub const KEPT_COMMIT_BYTES_MAX: usize = 256 << 10;
+/// How long they keep it, in milliseconds.
+pub const KEPT_COMMIT_MS: u64 = 1000;
+/// Such copies at one shard.
+pub const KEPT_COMMITS_MAX: usize = 1024;
+/// Bytes of a run up to which its door sends it again in case a message was lost.
+pub const RUN_RESENT_BYTES_MAX: usize = 64 << 10;
+/// Bytes of a script up to which its text always travels with it. A longer one is named by its hash.
+pub const SCRIPT_SENT_BYTES_MAX: usize = 256;
+/// Threads of one shard for slow scripts and commands.
+pub const SCRIPT_THREADS_MAX: usize = 4;
+/// Processor time after which a script moves from its shard's thread to one of these, in milliseconds.
+pub const SHARD_SCRIPT_MS: u64 = 5;
+/// Visited elements after which a command moves there.
+pub const SHARD_VISITS_MAX: usize = 1 << 17;

@@ -1,0 +1,99 @@
+//! The reads and writes of a key's primary, for Redis commands ([`crate::transact`]).
+
+use super::get::get_with;
+use super::plain::{PlainPut, begin_put};
+use super::put::{self, Origin, within_reach};
+use super::within;
+use crate::env::Mono;
+use crate::request::{Get, Health};
+use crate::shard::Node;
+use crate::shard::state::Unconfirmed;
+use crate::store::{BatchId, StoredRecord};
+use gramme_core::bucket::Level;
+use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};
+use gramme_wire::{Done, Failure, Put, Reason};
+use std::pin::Pin;
+
+/// A write that the primary has appended, and sent to the other homes. The next primary waits until it has ended.
+pub(crate) struct Begun<'n> {
+    way: Way<'n>,
+    _unconfirmed: Unconfirmed,
+}
+
+enum Way<'n> {
+    Plain(PlainPut<'n>),
+    General(Pin<Box<dyn Future<Output = Result<Done, Failure>>>>),
+}
+
+impl Begun<'_> {
+    /// Waits until W nodes have the write.
+    pub(crate) async fn finish(self) -> Result<Done, Failure> {
+        match self.way {
+            Way::Plain(put) => put.finish().await,
+            Way::General(result) => result.await,
+        }
+    }
+}
+
+/// Appends a write here, and sends it to the other homes. If this fails, nothing was written. The key of a client's SET must be
+/// unlocked.
+pub(crate) async fn begin_as_primary<'n>(
+    node: &'n Node,
+    partition: PartitionId,
+    put: &mut Put,
+    origin: Origin,
+    deadline: Mono,
+) -> Result<Begun<'n>, Failure> {
+    let _unconfirmed = node.0.locks.count_write(partition);
+    if let Some(plain) = begin_put(node, partition, put, origin, deadline) {
+        return Ok(Begun { way: Way::Plain(plain), _unconfirmed });
+    }
+    let began = node.0.env.now();
+    let general = async {
+        let mut _lock = None;
+        if let Origin::Client(_) = origin {
+            _lock = Some(node.lock_locally(partition, &put.key, node.next_stamp()).await);
+            node.be_certain_of_time(deadline).await;
+        }
+        put::begin(node, partition, put, origin, deadline).await
+    };
+    let writing = Box::pin(general).await?;
+    Ok(Begun { way: Way::General(Box::pin(put::spawn(node, writing, began))), _unconfirmed })
+}
+
+/// Refuses a write if fewer than W nodes are in reach.
+pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Result<(), Reason> {
+    let need = w.resolve(node.0.live.borrow().reads().n()).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
+    let is_up = |home: &&NodeId| node.health(**home) != Health::Down;
+    let homes = node.0.live.borrow().reads().homes(partition).iter().filter(is_up).count();
+    if homes >= need { Ok(()) } else { within_reach(node, partition, need, 0) }
+}
+
+/// Reads a key from this node and others, `need` in all, and merges what they have into this node's copy. Also returns the batch that
+/// has the merged record.
+pub(crate) async fn read_into_own_copy(
+    node: &Node,
+    partition: PartitionId,
+    key: &Key,
+    need: usize,
+    deadline: Mono,
+) -> Result<(Record, BatchId), Failure> {
+    let live = node.live();
+    let answers = |home: &&NodeId| node.reaches(**home) && !node.is_silent(**home);
+    let homes = live.reads().homes(partition).iter().filter(answers).count();
+    let read = |pr: usize| Get { r: Some(Level::Count(need as u8)), pr: pr as u8, ..Get::new(key.clone()) };
+    let mut got = get_with(node, partition, read(need.min(homes)), Some(node.id()), deadline).await;
+    // A home whose copy is incomplete answers, but does not count.
+    if got.as_ref().is_err_and(|failure| matches!(failure.reason, Reason::Unproven(_))) {
+        got = get_with(node, partition, read(0), Some(node.id()), deadline).await;
+    }
+    let record = got?.record;
+    let Some(home) = node.home(partition).filter(|home| !record.is_empty() && !home.has(key, &record)) else {
+        return Ok((record, 0));
+    };
+    let no_frontier = Frontier::none();
+    let merging = home.merge(key, StoredRecord::new(&record), &no_frontier, &[], || Ok(()));
+    // If this node cannot store the record, it can still show it: another node has it on disk.
+    let batch = within(node, deadline, merging).await.and_then(Result::ok).map_or(0, |merged| merged.batch);
+    Ok((record, batch))
+}

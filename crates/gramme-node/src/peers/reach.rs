@@ -1,0 +1,138 @@
+//! Which connected peers a shard goes on without, when it chooses primaries and ends locks.
+//!
+//! This verdict is slower than the detector's, because a wrong one gives a partition two primaries. A peer is lost once it has left
+//! pings unanswered for [`SILENCE_MS`]. Only time in which this shard was running counts, so its own stall blames nobody.
+
+use crate::env::Mono;
+use gramme_core::NodeId;
+use gramme_core::limits::SILENCE_MS;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Callers pass the present time in.
+#[derive(Debug, Default)]
+pub(crate) struct Reach {
+    /// The peers that owe an answer to a ping, each with how long it has been silent.
+    probed: BTreeMap<NodeId, Duration>,
+    silent: BTreeSet<NodeId>,
+    /// The peers that are silent or disconnected, each with the time by which their last messages have had their effect.
+    settles_at: BTreeMap<NodeId, Mono>,
+    /// The peers whose processes have ended.
+    stopped: BTreeSet<NodeId>,
+    busy_until: Mono,
+}
+
+impl Reach {
+    pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
+        self.silent.contains(&peer)
+    }
+
+    /// Starts to measure a peer's silence. Returns whether the caller must ping it.
+    pub(crate) fn probe(&mut self, peer: NodeId) -> bool {
+        !self.is_silent(peer)
+            && !self.probed.contains_key(&peer)
+            && self.probed.insert(peer, Duration::ZERO).is_none()
+    }
+
+    pub(crate) fn probed(&self) -> impl Iterator<Item = NodeId> {
+        self.probed.keys().copied()
+    }
+
+    pub(crate) fn silent_for(&self, peer: NodeId) -> Duration {
+        self.probed.get(&peer).copied().unwrap_or_default()
+    }
+
+    /// Notes a reply of a peer, to whatever question. Returns whether the peer had been lost.
+    pub(crate) fn replied(&mut self, peer: NodeId) -> bool {
+        self.probed.remove(&peer);
+        self.silent.remove(&peer)
+    }
+
+    /// Adds to the silence of all probed peers. Returns those that have now been silent for too long.
+    pub(crate) fn count(&mut self, running: Duration, now: Mono) -> Vec<NodeId> {
+        if self.is_busy(now) {
+            return Vec::new();
+        }
+        self.probed.values_mut().for_each(|silent| *silent += running);
+        self.probed.iter().filter(|(_, silent)| **silent >= SILENCE).map(|(peer, _)| *peer).collect()
+    }
+
+    /// Gives up a peer that is still connected.
+    pub(crate) fn went_silent(&mut self, peer: NodeId, now: Mono) {
+        self.probed.remove(&peer);
+        self.silent.insert(peer);
+        self.settles_at.insert(peer, now + RESEND);
+    }
+
+    pub(crate) fn disconnected(&mut self, peer: NodeId, now: Mono) {
+        self.replied(peer);
+        self.settles_at.insert(peer, now + REDIAL + RESEND);
+    }
+
+    pub(crate) fn connected(&mut self, peer: NodeId) {
+        self.replied(peer);
+        self.stopped.remove(&peer);
+        self.settles_at.remove(&peer);
+    }
+
+    /// Notes that a peer's process has ended. Returns whether that is news.
+    pub(crate) fn stopped(&mut self, peer: NodeId, now: Mono) -> bool {
+        let is_news = self.stopped.insert(peer);
+        if let Some(at) = self.settles_at.get_mut(&peer).filter(|_| is_news) {
+            *at = (*at).min(now + RESEND);
+        }
+        is_news
+    }
+
+    pub(crate) fn has_stopped(&self, peer: NodeId) -> bool {
+        self.stopped.contains(&peer)
+    }
+
+    /// Whether this shard has had the time to send again what a lost peer has left unfinished.
+    pub(crate) fn has_settled(&self, peer: NodeId, now: Mono) -> bool {
+        self.settles_at.get(&peer).is_none_or(|at| now >= *at)
+    }
+
+    /// Counts no silence until then, because a large command keeps nodes busy.
+    pub(crate) fn be_patient(&mut self, until: Mono) {
+        self.busy_until = self.busy_until.max(until);
+    }
+
+    pub(crate) fn is_busy(&self, now: Mono) -> bool {
+        now < self.busy_until
+    }
+}
+
+const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
+/// The time within which a node dials a peer again, and so learns whether its process has ended.
+pub(crate) const REDIAL: Duration = Duration::from_millis(80);
+const RESEND: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PEER: NodeId = NodeId(2);
+    const STEP: Duration = Duration::from_millis(SILENCE_MS / 2);
+
+    #[test]
+    fn a_probed_peer_is_lost_by_silence_and_returns_with_a_reply() {
+        let mut reach = Reach::default();
+        assert!(reach.probe(PEER) && !reach.probe(PEER));
+        assert_eq!(reach.count(STEP, Mono(0)), []);
+        assert!(!reach.replied(PEER), "in time");
+        reach.probe(PEER);
+        assert_eq!([reach.count(STEP, Mono(0)), reach.count(STEP, Mono(0))], [vec![], vec![PEER]]);
+        reach.went_silent(PEER, Mono(0));
+        assert!(reach.is_silent(PEER) && reach.replied(PEER) && !reach.is_silent(PEER));
+    }
+
+    #[test]
+    fn silence_does_not_count_while_a_large_command_runs() {
+        let mut reach = Reach::default();
+        reach.probe(PEER);
+        reach.be_patient(Mono(5));
+        assert_eq!(reach.count(4 * STEP, Mono(4)), []);
+        assert_eq!(reach.count(2 * STEP, Mono(5)), [PEER]);
+    }
+}

@@ -1,0 +1,104 @@
+//! Answers which node is the primary of a partition, and what this shard may do without a round.
+
+use super::Node;
+use super::state::{LocalLock, Tenure};
+use crate::env::Mono;
+use crate::live::fence_of;
+use crate::memory::Pressure;
+use gramme_core::limits::{PING_MS, SILENCE_MS};
+use gramme_core::locks::{Address, Owner};
+use gramme_core::{Key, NodeId, PartitionId, Stamp};
+use gramme_wire::PeerRequest;
+use std::time::Duration;
+
+impl Node {
+    pub(crate) fn address(&self) -> Address {
+        Address { node: self.id(), shard: self.0.options.shard as u8 }
+    }
+
+    /// Whether a node is connected, and has not been silent for long.
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+        node == self.id()
+            || self.0.detector.borrow().is_connected(node) && !self.0.reach.borrow().is_silent(node)
+    }
+
+    /// Finds out whether a peer for which this shard has waited a while still answers.
+    pub(crate) fn probe(&self, peer: NodeId) {
+        if peer != self.id() && self.reaches(peer) && self.0.reach.borrow_mut().probe(peer) {
+            self.ping_own_shard(peer);
+            self.0.rounds.keep_ticking();
+        }
+    }
+
+    /// Pings the peer's shard that has this one's number, and with it most of this one's partitions.
+    pub(crate) fn ping_own_shard(&self, peer: NodeId) {
+        let deadline = self.0.env.now() + Duration::from_millis(PING_MS);
+        self.0.routes.tell(peer, PartitionId(self.0.options.shard as u16), PeerRequest::Ping, deadline);
+    }
+
+    /// Returns the node that should be the primary of a partition: its first home in reach, or else its first such fallback. Leaves
+    /// out the nodes in `avoided`.
+    pub(crate) fn first_in_reach(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
+        let live = self.0.live.borrow();
+        let mut list = live.reads().preference_list(partition).into_iter().copied();
+        list.find(|&node| !live.is_lost(node) && !avoided.contains(&node) && self.reaches(node))
+    }
+
+    /// The number of the layout that reads use, as terms carry it.
+    pub(crate) fn layout_number(&self) -> u64 {
+        fence_of(self.0.live.borrow().reads_decree())
+    }
+
+    pub(crate) fn is_primary(&self, partition: PartitionId) -> bool {
+        self.0.locks.office(partition).primacy.is_primary(self.layout_number())
+    }
+
+    /// Whether this node can store writes. Otherwise it leaves its partitions to their next homes.
+    pub(crate) fn is_fit(&self) -> bool {
+        let store = &self.0.store;
+        let has_room = store.check().is_ok() && !store.is_full() && !store.is_under(Pressure::Full);
+        has_room && !self.is_leaving() && store.stalls_for() < Duration::from_millis(SILENCE_MS)
+    }
+
+    /// Whether a GET may count on this node's copy of a key: no transaction is about to change it.
+    pub(crate) fn may_read_unlocked(&self, partition: PartitionId, key: &Key) -> bool {
+        usize::from(partition.0) < self.0.live.borrow().partitions()
+            && self.is_primary(partition)
+            && !self.0.locks.table.borrow().is_locked_exclusively(partition, key)
+    }
+
+    /// Whether this node is a home that has all acknowledged writes of earlier primaries.
+    pub(crate) fn has_caught_up(&self, partition: PartitionId) -> bool {
+        let Some(home) = self.home(partition).filter(|home| self.is_complete(home)) else { return false };
+        self.0.locks.office(partition).primacy.has_caught_up(|owed| home.seen().contains(owed))
+    }
+
+    /// Whether a SET may overwrite a key here without a round.
+    pub(crate) fn may_overwrite(&self, partition: PartitionId, key: &Key) -> bool {
+        self.may_read_unlocked(partition, key)
+            && !self.0.locks.table.borrow().is_locked(partition, key)
+            && self.has_caught_up(partition)
+    }
+
+    /// Returns the next stamp of this shard's hybrid logical clock.
+    pub(crate) fn next_stamp(&self) -> Stamp {
+        self.0.hlc.borrow_mut().next(self.0.env.time_ms())
+    }
+
+    /// Makes later stamps greater than one of another node.
+    pub(crate) fn observe(&self, stamp: Stamp) {
+        if stamp > self.0.hlc.borrow().last() {
+            self.0.hlc.borrow_mut().observe(stamp, self.0.env.time_ms());
+        }
+    }
+
+    /// Locks a key for a single write, which holds no other lock and so wounds nobody. Waiters of a lower `age` come first.
+    pub(crate) async fn lock_locally(&self, partition: PartitionId, key: &Key, age: Stamp) -> LocalLock {
+        let owner = Owner { age, executor: self.address(), round: self.0.rounds.next_number(), attempt: 0 };
+        let tenure = Tenure { is_local: true, ..Tenure::new(Mono(0), Mono(u64::MAX)) };
+        self.0.locks.request(owner, true, [(partition, key)].into_iter(), tenure);
+        let lock = LocalLock(self.0.locks.clone(), owner);
+        self.0.locks.granted(owner).await;
+        lock
+    }
+}

@@ -1,0 +1,150 @@
+//! What a shard keeps as a primary: its locks, who waits for them, its terms, and its writes that have not reached W.
+
+use crate::env::Mono;
+use crate::signal::Signal;
+use gramme_core::locks::{LockTable, Owner};
+use gramme_core::terms::Primacy;
+use gramme_core::{Key, PartitionId};
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+pub(crate) struct Locks {
+    pub(crate) table: RefCell<LockTable>,
+    /// One for each owner in the table.
+    pub(crate) tenures: RefCell<BTreeMap<Owner, Tenure>>,
+    /// By partition, also for those of other shards.
+    offices: RefCell<Vec<Office>>,
+    /// Notified when this shard has become the primary of some partitions.
+    pub(crate) took_over: Signal,
+    /// How often this shard has stopped serving because another primary may have been in force.
+    pub(crate) resignations: Cell<u64>,
+    /// How often this shard has stood still.
+    pub(crate) thaws: Cell<u64>,
+}
+
+/// The locks of one owner at this shard.
+pub(crate) struct Tenure {
+    /// Notified when the owner waits no more.
+    pub(crate) granted: Rc<Signal>,
+    /// Whether the owner is a single write of this shard, which ends by itself.
+    pub(crate) is_local: bool,
+    /// When the primary last heard from the executor, or asked it.
+    pub(crate) heard_at: Mono,
+    /// When the locks end whatever their executor says.
+    pub(crate) ends_at: Mono,
+    /// Whether another primary may have granted the same locks meanwhile.
+    pub(crate) is_doubtful: bool,
+}
+
+/// What a shard knows of the primary of one partition.
+#[derive(Clone, Default)]
+pub(crate) struct Office {
+    pub(crate) primacy: Primacy,
+    /// When this node started its term, or last gave way to another node's.
+    pub(crate) changed_at: Option<Mono>,
+    /// The writes that this node has made as the primary, and that have not reached W.
+    pub(crate) writes: usize,
+}
+
+impl Locks {
+    pub(crate) fn new(partitions: usize) -> Rc<Locks> {
+        let (table, tenures, took_over, resignations, thaws) = Default::default();
+        let offices = RefCell::new(vec![Office::default(); partitions]);
+        Rc::new(Locks { table, tenures, offices, took_over, resignations, thaws })
+    }
+
+    pub(crate) fn office(&self, partition: PartitionId) -> RefMut<'_, Office> {
+        RefMut::map(self.offices.borrow_mut(), |offices| &mut offices[usize::from(partition.0)])
+    }
+
+    /// Asks for locks. `tenure` makes the owner's tenure if it has none. Returns the owners to wound.
+    pub(crate) fn request<'k>(
+        &self,
+        owner: Owner,
+        exclusive: bool,
+        keys: impl Iterator<Item = (PartitionId, &'k Key)>,
+        tenure: Tenure,
+    ) -> Vec<Owner> {
+        let (mut table, mut tenures, mut wounded) =
+            (self.table.borrow_mut(), self.tenures.borrow_mut(), Vec::new());
+        keys.for_each(|(partition, key)| table.request(partition, key, owner, exclusive, &mut wounded));
+        tenures.entry(owner).or_insert(tenure);
+        wounded.sort_unstable();
+        wounded.dedup();
+        wounded.retain(|holder| !tenures[holder].is_local);
+        wounded
+    }
+
+    /// Resolves once an owner waits for no lock, or has been released.
+    pub(crate) async fn granted(&self, owner: Owner) {
+        let signal = self.tenures.borrow().get(&owner).map(|tenure| tenure.granted.clone());
+        let Some(signal) = signal else { return };
+        signal.wait_for(|| (!self.table.borrow().is_waiting(owner)).then_some(())).await;
+    }
+
+    pub(crate) fn has(&self, owner: Owner) -> bool {
+        self.tenures.borrow().contains_key(&owner)
+    }
+
+    /// Ends all locks and requests of an owner.
+    pub(crate) fn release(&self, owner: Owner) {
+        let Some(tenure) = self.tenures.borrow_mut().remove(&owner) else { return };
+        let ready = self.table.borrow_mut().release(owner);
+        tenure.granted.notify();
+        ready.iter().for_each(|next| self.tenures.borrow()[next].granted.notify());
+    }
+
+    /// Whether the next primary of a partition may begin: no lock is left, and all writes have reached W or have failed.
+    pub(crate) fn is_drained(&self, partition: PartitionId) -> bool {
+        self.office(partition).writes == 0 && self.table.borrow().owners_in(partition).next().is_none()
+    }
+
+    /// Counts a write of the primary for as long as the caller keeps the result.
+    pub(crate) fn count_write(self: &Rc<Self>, partition: PartitionId) -> Unconfirmed {
+        self.office(partition).writes += 1;
+        Unconfirmed(self.clone(), partition)
+    }
+
+    /// Stops serving all partitions. Returns those of which this node was the primary.
+    pub(crate) fn resign(&self) -> Vec<PartitionId> {
+        self.resignations.set(self.resignations.get() + 1);
+        let mut offices = self.offices.borrow_mut();
+        let served = offices
+            .iter_mut()
+            .zip(0..)
+            .filter_map(|(office, number)| office.primacy.resign().then_some(number));
+        served.map(PartitionId).collect()
+    }
+
+    /// Called when this shard has stood still, so that other nodes may have gone on without it.
+    pub(crate) fn thawed(&self) {
+        self.thaws.set(self.thaws.get() + 1);
+        self.resign();
+        self.tenures.borrow_mut().values_mut().for_each(|tenure| tenure.is_doubtful = true);
+    }
+}
+
+impl Tenure {
+    pub(crate) fn new(now: Mono, ends_at: Mono) -> Tenure {
+        Tenure { granted: Rc::default(), is_local: false, heard_at: now, ends_at, is_doubtful: false }
+    }
+}
+
+/// A write of the primary that has not reached W.
+pub(crate) struct Unconfirmed(Rc<Locks>, PartitionId);
+
+impl Drop for Unconfirmed {
+    fn drop(&mut self) {
+        self.0.office(self.1).writes -= 1;
+    }
+}
+
+/// The lock of a single write of this shard. It ends when it is dropped.
+pub(crate) struct LocalLock(pub(crate) Rc<Locks>, pub(crate) Owner);
+
+impl Drop for LocalLock {
+    fn drop(&mut self) {
+        self.0.release(self.1);
+    }
+}

@@ -1,0 +1,166 @@
+//! What a shard keeps as a door and as an executor: the runs that wait for their replies or for a round, and the rounds' mail.
+
+use crate::env::Mono;
+use crate::peers::Came;
+use crate::signal::Signal;
+use gramme_commands::round::Program;
+use gramme_commands::script::ScriptCache;
+use gramme_core::limits::SCRIPT_THREADS_MAX;
+use gramme_core::locks::Address;
+use gramme_core::{Key, NodeId, PartitionId};
+use gramme_wire::Failure;
+use gramme_wire::transact::{Commit, Ran, Taken, Transact};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::task::Waker;
+use tokio::sync::{Semaphore, oneshot};
+
+pub(crate) struct Rounds {
+    /// The last number that this shard has given to a run, a ticket or a round. The first is random, so that a restarted process
+    /// takes no message for its predecessor as its own.
+    last_number: Cell<u64>,
+    /// The runs of this shard's clients, by number.
+    pub(crate) submitted: RefCell<BTreeMap<u64, Submitted>>,
+    /// A queue is here while one of its rounds has yet to commit.
+    pub(crate) queues: RefCell<BTreeMap<QueueName, VecDeque<Job>>>,
+    /// The rounds that have not ended, by number.
+    pub(crate) mailboxes: RefCell<BTreeMap<u64, Rc<Mailbox>>>,
+    /// The commits of other nodes that may be unfinished, by executor and round, each with when it came.
+    pub(crate) kept: RefCell<BTreeMap<(Address, u64), (Mono, Commit)>>,
+    /// The partitions for which this node has started a term that is not accepted yet.
+    pub(crate) candidacies: RefCell<BTreeSet<PartitionId>>,
+    pub(crate) scripts: RefCell<ScriptCache>,
+    pub(crate) threads: Semaphore,
+    /// Ends when the last round that publishes has done so.
+    pub(crate) last_publisher: RefCell<Option<oneshot::Receiver<()>>>,
+    /// Whether the task that watches over all this is awake.
+    pub(crate) is_ticking: Cell<bool>,
+    pub(crate) has_work: Signal,
+}
+
+/// The name of the queue, and R and W, which all runs of a round share.
+pub(crate) type QueueName = (Option<Key>, Option<u8>, Option<u8>);
+
+/// Has elements guarded that are about to leave their collection for a blocked client. Each call replaces the one before.
+pub type Guard = Rc<dyn Fn(Option<Taken>)>;
+
+/// A run at its door.
+pub(crate) struct Submitted {
+    /// The node to which it was last sent, and when.
+    pub(crate) executor: NodeId,
+    pub(crate) sent_at: Mono,
+    /// Whether it is small enough to be sent again in case a message was lost.
+    pub(crate) is_small: bool,
+    pub(crate) deadline: Mono,
+    pub(crate) came: Came,
+    /// The executor that may commit it, with its ticket.
+    pub(crate) claim: Option<(Address, u64)>,
+    pub(crate) guard: Option<Guard>,
+    pub(crate) news: Option<News>,
+    pub(crate) waker: Option<Waker>,
+}
+
+/// What a door learns of a run.
+pub(crate) enum News {
+    Ran(Result<Ran, Box<Failure>>),
+    /// The executor is out of reach.
+    Lost,
+    /// Nobody has claimed the run for long.
+    Overdue,
+    TimedOut,
+}
+
+/// A run at its executor.
+pub(crate) struct Job {
+    pub(crate) door: Address,
+    pub(crate) id: u64,
+    pub(crate) ticket: u64,
+    pub(crate) program: Program,
+    pub(crate) deadline: Mono,
+    pub(crate) claim: ClaimState,
+    /// What the door has last been asked to guard.
+    pub(crate) taken: Option<Taken>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClaimState {
+    None,
+    /// It must be asked for, or asked for again.
+    Due,
+    Asked(Mono),
+    /// Granted, after this shard had stood still so many times.
+    Granted(u64),
+    Denied,
+}
+
+#[derive(Default)]
+pub(crate) struct Mailbox {
+    pub(crate) mail: RefCell<VecDeque<Mail>>,
+    pub(crate) signal: Signal,
+    /// The number of the round's present attempt.
+    pub(crate) attempt: Cell<u32>,
+}
+
+pub(crate) enum Mail {
+    Message(Address, Transact),
+    Lost(NodeId),
+    /// Some time has passed.
+    Tick,
+}
+
+impl Rounds {
+    pub(crate) fn new(random: u64) -> Rounds {
+        let (submitted, queues, mailboxes, kept, candidacies, scripts) = Default::default();
+        let (last_publisher, is_ticking, has_work) = Default::default();
+        Rounds {
+            last_number: Cell::new(random >> 16),
+            submitted,
+            queues,
+            mailboxes,
+            kept,
+            candidacies,
+            scripts,
+            threads: Semaphore::new(SCRIPT_THREADS_MAX),
+            last_publisher,
+            is_ticking,
+            has_work,
+        }
+    }
+
+    pub(crate) fn next_number(&self) -> u64 {
+        self.last_number.set(self.last_number.get() + 1);
+        self.last_number.get()
+    }
+
+    /// Makes sure that timeouts are watched.
+    pub(crate) fn keep_ticking(&self) {
+        if !self.is_ticking.replace(true) {
+            self.has_work.notify();
+        }
+    }
+}
+
+impl Submitted {
+    pub(crate) fn notify(&mut self, news: News) {
+        if !matches!(self.news, Some(News::Ran(_))) {
+            self.news = Some(news);
+        }
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Mailbox {
+    pub(crate) fn push(&self, mail: Mail) {
+        let mut waiting = self.mail.borrow_mut();
+        if !matches!((&mail, waiting.back()), (Mail::Tick, Some(Mail::Tick))) {
+            waiting.push_back(mail);
+        }
+        drop(waiting);
+        self.signal.notify();
+    }
+
+    pub(crate) async fn next(&self) -> Mail {
+        self.signal.wait_for(|| self.mail.borrow_mut().pop_front()).await
+    }
+}

@@ -1,0 +1,210 @@
+//! The door's side of a run: sends it to its executor, and makes sure that it is committed at most once.
+//!
+//! An executor commits a run only after the door has granted it a claim, and the door grants one claim at a time. Until then the door
+//! may send the run elsewhere, or say that nothing was applied. If the executor is lost after that, the run may have been applied.
+
+use super::{announce_work, send, send_by};
+use crate::env::Mono;
+use crate::peers::Came;
+use crate::shard::Node;
+use crate::shard::state::{Guard, News, Submitted};
+use gramme_commands::round::{Route, route};
+use gramme_core::limits::{
+    COMMIT_WAIT_MS, ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms,
+};
+use gramme_core::locks::Address;
+use gramme_core::{NodeId, PartitionId};
+use gramme_wire::transact::{Claim, End, Ran, Run, Transact};
+use gramme_wire::{Failure, Reason};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+/// Has commands run, and returns their replies.
+pub(crate) async fn submit(
+    node: &Node,
+    mut run: Run,
+    came: Came,
+    guard: Option<Guard>,
+) -> Result<Ran, Failure> {
+    let _counted = node.under_way();
+    run.seed = node.0.env.random();
+    let (route, (words, bytes)) = (route(&run), run.size());
+    if route.writes && node.may_have_waited(came) {
+        return Err(Failure::not_applied(Reason::Frozen));
+    }
+    let work_ms = elements_ms(words, bytes as u64);
+    announce_work(node, work_ms).await;
+    // A script may run three times.
+    let allowed_ms = ROUND_MS + 4 * work_ms + if route.has_scripts { 3 * SCRIPT_MS } else { 0 };
+    let (now, id) = (node.0.env.now(), node.0.rounds.next_number());
+    let deadline = now + Duration::from_millis(allowed_ms);
+    let submitted = Submitted {
+        executor: node.id(),
+        sent_at: now,
+        is_small: bytes <= RUN_RESENT_BYTES_MAX,
+        deadline: deadline + Duration::from_millis(COMMIT_WAIT_MS),
+        came,
+        claim: None,
+        guard,
+        news: None,
+        waker: None,
+    };
+    node.0.rounds.submitted.borrow_mut().insert(id, submitted);
+    node.0.rounds.keep_ticking();
+    Submission { node, id, route, run: Arc::new(run), deadline }.finish().await
+}
+
+struct Submission<'n> {
+    node: &'n Node,
+    id: u64,
+    route: Route,
+    run: Arc<Run>,
+    /// After this time no executor begins to commit the run.
+    deadline: Mono,
+}
+
+impl Submission<'_> {
+    async fn finish(self) -> Result<Ran, Failure> {
+        let (mut avoided, mut with_scripts) = (Vec::new(), false);
+        while self.node.0.env.now() < self.deadline {
+            let executor = self.send(&mut avoided, with_scripts);
+            let (news, is_claimed) = self.news().await;
+            match news {
+                News::Ran(Ok(ran)) if ran.end == End::NeedsScripts => with_scripts = true,
+                News::Ran(Ok(ran)) => return Ok(ran),
+                News::Ran(Err(failure)) => match failure.reason {
+                    _ if is_claimed => return Err(*failure),
+                    Reason::Locked => {}
+                    Reason::Unsuitable if executor != self.node.id() => avoided.push(executor),
+                    _ => return Err(*failure),
+                },
+                News::Lost | News::TimedOut if is_claimed => {
+                    return Err(Failure::maybe_applied(Reason::Unavailable));
+                }
+                News::Lost => avoided.push(executor),
+                News::Overdue | News::TimedOut => {}
+            }
+        }
+        let is_claimed = self.with(|submitted| submitted.claim.is_some());
+        Err(if is_claimed {
+            Failure::maybe_applied(Reason::Unavailable)
+        } else {
+            Failure::not_applied(Reason::Unavailable)
+        })
+    }
+
+    /// Sends the run to the first executor that takes it, and returns that one. This node comes last.
+    fn send(&self, avoided: &mut Vec<NodeId>, with_scripts: bool) -> NodeId {
+        let (node, queue) = (self.node, &self.route.queue);
+        let partition =
+            queue.as_ref().map_or(PartitionId(node.address().shard.into()), |name| node.partition_of(name));
+        loop {
+            let executor =
+                queue.as_ref().and_then(|_| node.first_in_reach(partition, avoided)).unwrap_or(node.id());
+            let has_names_only = self.route.has_scripts && !with_scripts && executor != node.id();
+            let run = if has_names_only { without_long_scripts(&self.run) } else { self.run.clone() };
+            self.with(|submitted| (submitted.executor, submitted.sent_at) = (executor, node.0.env.now()));
+            if send_by(
+                node,
+                executor,
+                partition,
+                Transact::Run { id: self.id, queue: queue.clone(), run },
+                self.deadline,
+            ) {
+                return executor;
+            }
+            avoided.push(executor);
+        }
+    }
+
+    /// Waits for news of the run. Also returns whether an executor has the claim.
+    async fn news(&self) -> (News, bool) {
+        poll_fn(|cx| {
+            self.with(|submitted| match submitted.news.take() {
+                // An executor has claimed the run since it was found overdue.
+                Some(News::Overdue) | None if submitted.claim.is_some() => wait(submitted, cx),
+                Some(news) => Poll::Ready((news, submitted.claim.is_some())),
+                None => wait(submitted, cx),
+            })
+        })
+        .await
+    }
+
+    fn with<T>(&self, look: impl FnOnce(&mut Submitted) -> T) -> T {
+        look(
+            self.node
+                .0
+                .rounds
+                .submitted
+                .borrow_mut()
+                .get_mut(&self.id)
+                .expect("a run stays while its client waits"),
+        )
+    }
+}
+
+fn wait<T>(submitted: &mut Submitted, cx: &std::task::Context<'_>) -> Poll<T> {
+    submitted.waker = Some(cx.waker().clone());
+    Poll::Pending
+}
+
+impl Drop for Submission<'_> {
+    fn drop(&mut self) {
+        self.node.0.rounds.submitted.borrow_mut().remove(&self.id);
+    }
+}
+
+fn without_long_scripts(run: &Arc<Run>) -> Arc<Run> {
+    let is_long = |script: &bytes::Bytes| script.len() > SCRIPT_SENT_BYTES_MAX;
+    let mut run = run.clone();
+    if run.commands.iter().any(|command| command.script.as_ref().is_some_and(is_long)) {
+        Arc::make_mut(&mut run)
+            .commands
+            .iter_mut()
+            .for_each(|command| _ = command.script.take_if(|script| is_long(script)));
+    }
+    run
+}
+
+/// Answers an executor that wants to commit runs of this door.
+pub(super) fn claim(node: &Node, from: Address, round: u64, claims: Vec<Claim>) {
+    let tickets = claims.into_iter().map(|claim| (claim.ticket, grant_claim(node, from, claim))).collect();
+    send(node, from, Transact::Claimed { round, tickets });
+}
+
+fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Claim) -> bool {
+    let Some(came) = node.0.rounds.submitted.borrow().get(&id).map(|submitted| submitted.came) else {
+        return false;
+    };
+    // While this node stood still, the client may have given up and written elsewhere.
+    let is_stale = node.may_have_waited(came) && !node.0.reach.borrow().is_busy(node.0.env.now());
+    let mut all = node.0.rounds.submitted.borrow_mut();
+    let Some(submitted) = all.get_mut(&id) else { return false };
+    let is_answered = matches!(submitted.news, Some(News::Ran(_) | News::Lost | News::TimedOut));
+    if is_answered || submitted.claim.is_some_and(|claim| claim != (executor, ticket)) {
+        return false;
+    }
+    if is_stale && submitted.claim.is_none() {
+        submitted.notify(News::Ran(Err(Box::new(Failure::not_applied(Reason::Frozen)))));
+        return false;
+    }
+    (submitted.claim, submitted.executor) = (Some((executor, ticket)), executor.node);
+    submitted.guard.iter().for_each(|guard| guard(taken.clone()));
+    true
+}
+
+/// Takes an executor's last word on a run.
+pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Result<Ran, Box<Failure>>) {
+    let mut all = node.0.rounds.submitted.borrow_mut();
+    let Some(submitted) = all.get_mut(&id) else { return };
+    if submitted.claim.is_some_and(|claim| claim != (from, ticket)) {
+        return;
+    }
+    if result.as_ref().is_err_and(|failure| failure.outcome == gramme_core::Outcome::NotApplied) {
+        submitted.claim = None;
+        submitted.guard.iter().for_each(|guard| guard(None));
+    }
+    submitted.notify(News::Ran(result));
+}

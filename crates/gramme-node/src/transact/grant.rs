@@ -1,0 +1,157 @@
+//! The primary's answer to `Lock`: takes over if it must, waits for the locks, and sends what the keys hold.
+
+use super::read::{self, Reading};
+use super::takeover::{self, Standing};
+use super::watch::TICK;
+use super::{pass_on, send, split_by_shard};
+use crate::coordinate::within;
+use crate::env::Mono;
+use crate::shard::Node;
+use crate::shard::state::Tenure;
+use gramme_core::limits::{BLOCKED_MS, COMMIT_WAIT_MS, GRANTED_BYTES};
+use gramme_core::locks::{Address, Owner};
+use gramme_core::{Content, Key, NodeId, PartitionId};
+use gramme_wire::transact::{Granted, Lock, Transact, Wanted};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadline: Mono) {
+    let mut keys: Vec<(PartitionId, Wanted)> =
+        lock.keys.drain(..).map(|wanted| (node.partition_of(&wanted.key), wanted)).collect();
+    for (shard, others) in split_by_shard(node, &mut keys, |(partition, _)| *partition) {
+        let keys = others.into_iter().map(|(_, wanted)| wanted).collect();
+        pass_on(node, shard, executor, Transact::Lock(Lock { keys, ..lock.clone() }), deadline);
+    }
+    loop {
+        if !become_primary(node, &lock, &mut keys, deadline).await
+            || !acquire(node, &lock, &keys, deadline).await
+        {
+            return;
+        }
+        let resignations = node.0.locks.resignations.get();
+        let reading = read::check(node, &lock, &keys).await;
+        let messages = read_values(node, &lock, &keys, &reading).await;
+        // A member that has come into reach meanwhile may have been the primary too.
+        if node.0.locks.resignations.get() == resignations {
+            let is_held = node.0.locks.has(lock.owner);
+            return messages
+                .into_iter()
+                .filter(|_| is_held)
+                .for_each(|granted| _ = send(node, executor, Transact::Granted(granted)));
+        }
+    }
+}
+
+/// Waits until this node is the primary of all these keys. Takes out those that the executor must ask another node for. Returns
+/// whether any are left.
+async fn become_primary(
+    node: &Node,
+    lock: &Lock,
+    keys: &mut Vec<(PartitionId, Wanted)>,
+    deadline: Mono,
+) -> bool {
+    while node.0.env.now() < deadline {
+        let (is_fit, mut is_taking_over) = (node.is_fit(), false);
+        let mut moved: BTreeMap<Option<NodeId>, Vec<Key>> = BTreeMap::new();
+        keys.retain(|(partition, wanted)| {
+            match takeover::standing(node, *partition, lock.insist, lock.exclusive, is_fit) {
+                Standing::Moved(to) => {
+                    moved.entry(to).or_default().push(wanted.key.clone());
+                    false
+                }
+                standing => {
+                    is_taking_over |= standing == Standing::TakingOver;
+                    true
+                }
+            }
+        });
+        for (to, keys) in moved {
+            send(node, lock.owner.executor, Transact::Moved { owner: lock.owner, keys, to });
+        }
+        if !is_taking_over {
+            return !keys.is_empty();
+        }
+        takeover::await_news(node, TICK).await;
+        // The unfinished changes of the last primary come first.
+        node.0.env.yield_now().await;
+    }
+    false
+}
+
+/// Waits for the locks, and wounds the younger rounds that hold them. Returns `false` if the round has released them meanwhile.
+async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadline: Mono) -> bool {
+    let (locks, owner) = (&node.0.locks, lock.owner);
+    let named = || keys.iter().map(|(partition, wanted)| (*partition, &wanted.key));
+    let mut pause = Duration::from_millis(BLOCKED_MS);
+    loop {
+        let now = node.0.env.now();
+        let tenure = Tenure::new(now, deadline + Duration::from_millis(COMMIT_WAIT_MS));
+        wound(node, locks.request(owner, lock.exclusive, named(), tenure));
+        if !locks.table.borrow().is_waiting(owner) {
+            return true;
+        }
+        let is_over = within(node, now + pause, locks.granted(owner)).await.is_some();
+        if is_over || !locks.has(owner) {
+            return locks.has(owner);
+        }
+        let table = locks.table.borrow();
+        let mut keys: Vec<Key> = named()
+            .filter(|(partition, key)| !table.holds(*partition, key, owner))
+            .map(|(_, key)| key.clone())
+            .collect();
+        drop(table);
+        keys.sort_unstable();
+        send(node, owner.executor, Transact::Blocked { owner, keys });
+        if !locks.has(owner) {
+            return false;
+        }
+        pause = BLOCKED_AGAIN;
+    }
+}
+
+pub(super) fn wound(node: &Node, owners: impl IntoIterator<Item = Owner>) {
+    owners.into_iter().for_each(|owner| _ = send(node, owner.executor, Transact::Wound { owner }));
+}
+
+/// Reads the keys, a few at a time, into as many messages as their values need.
+async fn read_values(
+    node: &Node,
+    lock: &Lock,
+    keys: &[(PartitionId, Wanted)],
+    reading: &Reading,
+) -> Vec<Granted> {
+    let (mut messages, mut grants) = (Vec::new(), Vec::with_capacity(keys.len()));
+    let (mut batch, mut bytes, mut sent_bytes) = (0, 0, 0);
+    let message = |grants, batch, is_too_large| {
+        let now_ms = node.reading_ms();
+        let clock = node.0.hlc.borrow().last();
+        Granted { owner: lock.owner, clock, now_ms, batch, is_too_large, grants }
+    };
+    for first in (0..keys.len()).step_by(TOGETHER) {
+        for (key, result) in
+            read::read(node, lock, keys, first..keys.len().min(first + TOGETHER), reading).await
+        {
+            if let Ok((grant, unsynced)) = &result {
+                batch = batch.max(*unsynced);
+                bytes += grant.value.as_ref().map_or(0, |value| {
+                    if let Content::Value(text) = &value.content { text.len() } else { 0 }
+                });
+            }
+            if bytes as u64 > lock.bytes_max && keys.len() > 1 {
+                return vec![message(Vec::new(), 0, true)];
+            }
+            grants.push((key, result.map(|(grant, _)| grant)));
+            if bytes - sent_bytes >= GRANTED_BYTES {
+                sent_bytes = bytes;
+                messages.push(message(std::mem::take(&mut grants), batch, false));
+            }
+        }
+    }
+    messages.extend((!grants.is_empty()).then(|| message(grants, batch, false)));
+    messages
+}
+
+/// How many keys are read from the disk, or from other homes, at the same time.
+const TOGETHER: usize = 32;
+/// How often a primary says again that a round is blocked. It repeats its wounds too, in case one was lost.
+const BLOCKED_AGAIN: Duration = Duration::from_millis(100);

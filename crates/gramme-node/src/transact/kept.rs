@@ -1,0 +1,73 @@
+//! Finishes the transactions of an executor that is lost in the middle of a commit.
+//!
+//! The commit of a transaction carries all its changes to each node that stores one of them. If one of these survives, all keys get
+//! their changes; if none has the commit, nothing was stored. That needs no log and no second sync. The primaries hold the executor's
+//! locks a moment longer, and the next primaries of its partitions wait as long.
+
+use super::send_by;
+use crate::env::Mono;
+use crate::probe::Probe;
+use crate::shard::Node;
+use bytes::Bytes;
+use gramme_core::limits::{KEPT_COMMIT_MS, KEPT_COMMITS_MAX, REQUEST_MS};
+use gramme_core::{Key, NodeId};
+use gramme_wire::transact::{Change, Commit, Insist, Transact};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Keeps the changes of a commit that belong to transactions, and forgets the commits that its executor has finished.
+pub(super) fn keep(node: &Node, commit: &Commit) {
+    let (executor, mut kept) = (commit.owner.executor, node.0.rounds.kept.borrow_mut());
+    kept.extract_if((executor, 0)..(executor, commit.ended_below), |_, _| true).for_each(drop);
+    let changes: Vec<Arc<Change>> = commit.changes.iter().filter(|change| change.is_kept).cloned().collect();
+    if !changes.is_empty() && executor.node != node.id() && kept.len() < KEPT_COMMITS_MAX {
+        let again = Commit { changes, again: Some(Insist::IfFit), is_last: false, batch: 0, ..*commit };
+        kept.insert((executor, commit.owner.round), (node.0.env.now(), again));
+    }
+}
+
+/// Sends the kept changes of a lost executor to their primaries. Additions that it was to store itself stay until its process is known
+/// to have ended: if it still has them, they would count twice.
+pub(super) fn finish(node: &Node, lost: NodeId) {
+    expire(node, node.0.env.now());
+    let (mut due, has_stopped) = (Vec::new(), |peer| node.0.reach.borrow().has_stopped(peer));
+    for (_, (_, commit)) in
+        node.0.rounds.kept.borrow_mut().iter_mut().filter(|((executor, _), _)| executor.node == lost)
+    {
+        let is_safe = |change: &mut Arc<Change>| {
+            let primary = change.primary.node;
+            change.put.op.is_repeatable() || has_stopped(primary) || primary != lost && node.reaches(primary)
+        };
+        let changes: Vec<_> = commit.changes.extract_if(.., is_safe).collect();
+        due.extend(changes.into_iter().map(|change| Commit { changes: vec![change], ..*commit }));
+    }
+    let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+    for commit in due {
+        let change = &commit.changes[0];
+        let partition = node.partition_of(&change.put.key);
+        let first = Some(change.primary.node).filter(|&primary| primary != lost && node.reaches(primary));
+        if let Some(primary) = first.or_else(|| node.first_in_reach(partition, &[lost])) {
+            node.0.env.probe(Probe::KeptChangeSent);
+            send_by(node, primary, partition, Transact::Commit(commit), deadline);
+        }
+    }
+}
+
+/// Forgets old commits. By then the keys may have been deleted and their tombstones removed, so that no fence would stop them.
+pub(super) fn expire(node: &Node, now: Mono) {
+    let mut kept = node.0.rounds.kept.borrow_mut();
+    if !kept.is_empty() {
+        // The monotonic clock of a virtual machine may have stood still with it.
+        let time_ms = node.0.env.time_ms();
+        kept.retain(|_, (at, commit)| {
+            now.since(*at) < KEPT && time_ms < commit.stamp.ms() + 3 * KEPT_COMMIT_MS
+        });
+    }
+}
+
+/// Returns the name of the lock under which changes of a key pass the fence one by one. No row has it.
+pub(super) fn turn_name(key: &Key) -> Bytes {
+    [&[u8::MAX; 3], key.as_bytes()].concat().into()
+}
+
+const KEPT: Duration = Duration::from_millis(KEPT_COMMIT_MS);

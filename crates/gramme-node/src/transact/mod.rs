@@ -1,0 +1,165 @@
+//! Runs Redis commands over any keys so that the cluster behaves as one Redis: two-phase locking in memory, for batches of commands
+//! that are called rounds (`docs/commands.md`).
+//!
+//! ```text
+//! as a door        door      sends a run to its executor, and grants one claim on it at a time
+//!                  strings   GET and SET, which need a round only if their key is locked
+//! as an executor   queue     gathers runs for the next round
+//!                  round     locks keys, runs commands, commits their changes
+//! as a primary     grant     grants locks, with the values under them
+//!                  read      reads these values, and checks them with other homes
+//!                  apply     stores the changes of a commit
+//!                  takeover  becomes the primary of partitions, and hands them over
+//! as a member      kept      finishes the commits of an executor that is lost
+//!                  watch     timeouts, and peers that are lost or return
+//! ```
+
+mod apply;
+mod door;
+mod grant;
+mod kept;
+mod queue;
+mod read;
+mod round;
+mod strings;
+mod takeover;
+mod watch;
+
+pub(crate) use door::submit;
+pub(crate) use read::latest;
+pub(crate) use strings::{get, set, set_for_peer};
+pub(crate) use watch::{
+    connected, disconnected, finish_locks, give_up_the_quiet, replied, stopped, tick_forever,
+};
+
+use crate::env::{Fact, Letter, Mono};
+use crate::shard::state::Mail;
+use crate::shard::{Node, now_or_later};
+use gramme_core::limits::{BUSY_FROM_MS, REQUEST_MS, REQUEST_MS_MAX};
+use gramme_core::locks::{Address, Owner};
+use gramme_core::{NodeId, PartitionId};
+use gramme_wire::PeerRequest;
+use gramme_wire::transact::Transact;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Takes a message from another shard of any node, or from this one.
+pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: Mono) {
+    node.0.rounds.keep_ticking();
+    match message {
+        Transact::Run { id, queue, run } => queue::enqueue(node, from, id, queue, run, deadline),
+        Transact::Claim { round, claims } => door::claim(node, from, round, claims),
+        Transact::Ran { id, ticket, result } => door::ran(node, from, id, ticket, result),
+        Transact::Lock(lock) => {
+            now_or_later(node, "grant locks", async move |node| {
+                grant::grant(&node, from, lock, deadline).await
+            });
+        }
+        Transact::Release { owner } => node.0.locks.release(owner),
+        Transact::Commit(commit) => {
+            now_or_later(node, "commit", async move |node| apply::apply(&node, from, commit, deadline).await);
+        }
+        Transact::Recover(recover) => takeover::answer(node, from, recover),
+        Transact::Recovered { clock, terms } => takeover::answered(node, from.node, clock, terms),
+        Transact::Busy { ms } => be_patient(node, ms.into()),
+        Transact::Claimed { round, .. } => _ = to_round(node, round, None, from, message),
+        Transact::Inquire { owner } if !is_running(node, owner) => {
+            _ = send(node, from, Transact::Release { owner })
+        }
+        Transact::Inquire { .. } => {}
+        Transact::Granted(gramme_wire::transact::Granted { owner, .. })
+        | Transact::Blocked { owner, .. }
+        | Transact::Wound { owner } => {
+            // The round has ended, or begun again. Its `Release` may have overtaken its `Lock`, or missed this shard.
+            if !to_round(node, owner.round, Some(owner), from, message) {
+                send(node, from, Transact::Release { owner });
+            }
+        }
+        Transact::Moved { owner, .. } | Transact::Committed { owner, .. } => {
+            to_round(node, owner.round, Some(owner), from, message);
+        }
+    }
+}
+
+fn is_running(node: &Node, owner: Owner) -> bool {
+    let mailboxes = node.0.rounds.mailboxes.borrow();
+    let is_present =
+        mailboxes.get(&owner.round).is_some_and(|mailbox| mailbox.attempt.get() == owner.attempt);
+    is_present && owner.executor == node.address()
+}
+
+/// Hands a message to a round of this shard. Returns `false` if the round has ended, or the attempt of this owner.
+fn to_round(node: &Node, round: u64, owner: Option<Owner>, from: Address, message: Transact) -> bool {
+    let mailbox = node.0.rounds.mailboxes.borrow().get(&round).cloned();
+    let mailbox = mailbox.filter(|_| owner.is_none_or(|owner| is_running(node, owner)));
+    mailbox.map(|mailbox| mailbox.push(Mail::Message(from, message))).is_some()
+}
+
+/// Sends a message to a shard. Returns `false` if it surely does not arrive.
+fn send(node: &Node, to: Address, message: Transact) -> bool {
+    send_by(
+        node,
+        to.node,
+        PartitionId(to.shard.into()),
+        message,
+        node.0.env.now() + Duration::from_millis(REQUEST_MS),
+    )
+}
+
+/// Sends a message to the shard of a node that owns a partition.
+fn send_by(node: &Node, to: NodeId, partition: PartitionId, message: Transact, deadline: Mono) -> bool {
+    if to == node.id() {
+        pass_on(node, shard_of(node, partition), node.address(), message, deadline);
+        return true;
+    }
+    let request = PeerRequest::Transact { shard: node.address().shard, message: Box::new(message) };
+    node.0.routes.tell_once(to, partition, request, deadline)
+}
+
+/// Hands a message to a shard of this process.
+fn pass_on(node: &Node, shard: usize, from: Address, message: Transact, deadline: Mono) {
+    if shard == node.0.options.shard {
+        receive(node, from, message, deadline);
+    } else {
+        node.0.env.tell_shard(shard, Fact::Transact(Box::new(Letter { from, message, deadline })));
+    }
+}
+
+/// The shard of this node that owns a partition. A peer with as many shards has the same number for it.
+fn shard_of(node: &Node, partition: PartitionId) -> usize {
+    usize::from(partition.0) % node.0.options.shards
+}
+
+/// Keeps the items of a message that are about this shard's partitions. Returns the others, by shard: a peer with another number
+/// of shards has sent them.
+fn split_by_shard<T>(
+    node: &Node,
+    items: &mut Vec<T>,
+    partition_of: impl Fn(&T) -> PartitionId,
+) -> BTreeMap<usize, Vec<T>> {
+    let mut others: BTreeMap<usize, Vec<T>> = BTreeMap::new();
+    if node.0.options.shards > 1 {
+        for item in items.extract_if(.., |item| shard_of(node, partition_of(item)) != node.0.options.shard) {
+            others.entry(shard_of(node, partition_of(&item))).or_default().push(item);
+        }
+    }
+    others
+}
+
+/// Tells all shards of all nodes that a command may keep some of them busy for so long, if that could be taken for a failure.
+async fn announce_work(node: &Node, ms: u64) {
+    if ms < BUSY_FROM_MS {
+        return;
+    }
+    let busy = Transact::Busy { ms: ms.min(REQUEST_MS_MAX) as u32 };
+    for member in node.peers().chain([node.id()]) {
+        (0..node.0.options.shards)
+            .for_each(|shard| _ = send(node, Address { node: member, shard: shard as u8 }, busy.clone()));
+    }
+    // The messages must leave before the work begins.
+    node.0.env.yield_now().await;
+}
+
+fn be_patient(node: &Node, ms: u64) {
+    node.0.reach.borrow_mut().be_patient(node.0.env.now() + Duration::from_millis(ms.min(REQUEST_MS_MAX)));
+}

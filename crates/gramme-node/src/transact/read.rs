@@ -1,0 +1,260 @@
+//! Reads keys that a round has locked. A grant includes a quorum read: the primary may have been away, and puts over HTTP enter at
+//! any home.
+//!
+//! Nearly always the primary has all that the others have. So it first asks them for the dots of their latest writes, with one message
+//! for all keys, which they answer from memory. Only a key of which they know more is read as by a get.
+
+use crate::coordinate;
+use crate::request::Health;
+use crate::shard::Node;
+use crate::store::rows::{self, KIND_DATA};
+use crate::store::{BatchId, disk};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use gramme_commands::Current;
+use gramme_core::bucket::Mode;
+use gramme_core::codec::{Writer, mark_of};
+use gramme_core::collection::{Changes, elements_of};
+use gramme_core::limits::{READ_CHANGES_MAX, REQUEST_MS};
+use gramme_core::{Content, Context, Dot, Key, NodeId, PartitionId, Record};
+use gramme_wire::transact::{Grant, Latest, Lock, Read, Refused, Wanted};
+use gramme_wire::{Failure, PeerReply, PeerRequest, Reason};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// What the other homes have said of the keys of one `Lock`.
+pub(super) struct Reading {
+    /// For each key, how many further homes must confirm this node's copy.
+    missing: Vec<usize>,
+    /// The latest writes that they have, each with the position of its key, in order.
+    dots: Vec<(usize, Dot)>,
+    /// Why this node takes no write that needs room.
+    no_room: Option<Reason>,
+    /// The ring does not move on while a read holds its layouts.
+    _live: Rc<crate::live::Live>,
+}
+
+/// Asks as many other homes as a quorum needs what they have of these keys.
+pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)]) -> Reading {
+    let (live, now) = (node.live(), node.0.env.now());
+    let mut missing = Vec::with_capacity(keys.len());
+    let mut questions: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+    let (mut needs, mut peers) = (None, Vec::new());
+    for (position, (partition, wanted)) in keys.iter().enumerate() {
+        let bucket = wanted.key.bucket();
+        let need = needs
+            .filter(|(known, _)| *known == bucket)
+            .map_or_else(|| quorum(node, lock, bucket).1, |(_, need)| need);
+        needs = Some((bucket, need));
+        let others =
+            if wanted.read == Read::Nothing && node.has_caught_up(*partition) { 0 } else { need - 1 };
+        missing.push(others);
+        if others == 0 {
+            continue;
+        }
+        let detector = node.0.detector.borrow();
+        let is_well = |home: &NodeId| {
+            *home != node.id() && detector.health(*home, now) == Health::Up && !live.is_lost(*home)
+        };
+        peers.clear();
+        peers.extend(live.reads().homes(*partition).iter().copied().filter(is_well));
+        // The executor's node gets a message anyway, and so does a home that is asked for another key.
+        peers.sort_by_key(|home| {
+            (*home != lock.owner.executor.node, !questions.contains_key(home), detector.cost(*home, now))
+        });
+        peers.iter().take(others).for_each(|home| questions.entry(*home).or_default().push(position));
+    }
+    let mut dots = Vec::new();
+    let answers = join_all(questions.iter().map(|(home, positions)| ask(node, *home, keys, positions))).await;
+    for (position, latest) in
+        questions.values().zip(answers).flat_map(|(positions, answer)| positions.iter().zip(answer))
+    {
+        missing[*position] -= usize::from(latest != Latest::Unknown);
+        dots.extend(if let Latest::Write(dot) = latest { Some((*position, dot)) } else { None });
+    }
+    dots.sort_unstable();
+    let no_room = lock.exclusive.then(|| node.0.store.check_growth().err().map(disk)).flatten();
+    Reading { missing, dots, no_room, _live: live }
+}
+
+/// Returns R, and how many nodes a read asks. Before a write that is a majority, as far as so many are in reach.
+fn quorum(node: &Node, lock: &Lock, bucket: &str) -> (usize, usize) {
+    let n = node.0.live.borrow().reads().n();
+    let r = lock.r.unwrap_or_else(|| node.settings(bucket).r).resolve(n).unwrap_or(n);
+    if !lock.exclusive || r > n / 2 {
+        return (r, r);
+    }
+    (r, r.max((n / 2 + 1).min(1 + node.peers().filter(|&peer| node.reaches(peer)).count())))
+}
+
+/// Returns no answers if the home is late. The read then goes the general way, which asks others.
+async fn ask(node: &Node, home: NodeId, keys: &[(PartitionId, Wanted)], positions: &[usize]) -> Vec<Latest> {
+    let request = PeerRequest::Check { keys: positions.iter().map(|&at| keys[at].1.key.clone()).collect() };
+    let timeout =
+        node.0.detector.borrow().fallback_after(home) + Duration::from_micros(20 * positions.len() as u64);
+    match node.0.routes.ask(home, keys[positions[0]].0, request, timeout).await {
+        Some(PeerReply::Checked { latest }) => latest,
+        _ => Vec::new(),
+    }
+}
+
+/// Answers a primary's check of one key.
+pub(crate) fn latest(node: &Node, key: &Key) -> Latest {
+    let home = node.home(node.partition_of(key)).filter(|home| node.is_complete(home));
+    match home.and_then(|home| node.0.store.bytes_at_hand_to_show(&home.row(key))) {
+        Some((encoded, _)) if encoded.is_empty() => Latest::Nothing,
+        Some((encoded, _)) => mark_of(&encoded).map_or(Latest::Unknown, |mark| Latest::Write(mark.dot)),
+        None => Latest::Unknown,
+    }
+}
+
+/// What a key holds, with the batch that must be durable before a reply shows it.
+type Found = Result<(Grant, BatchId), Box<Failure>>;
+
+/// Reads the keys at these positions.
+pub(super) async fn read(
+    node: &Node,
+    lock: &Lock,
+    keys: &[(PartitionId, Wanted)],
+    positions: Range<usize>,
+    reading: &Reading,
+) -> Vec<(Key, Found)> {
+    let now_ms = node.reading_ms();
+    let finish = |at: usize, record: &Record, batch| {
+        let (partition, wanted) = &keys[at];
+        let mut grant = grant_of(record, wanted.read, now_ms);
+        if lock.exclusive {
+            grant.refusal = refusal(node, lock, *partition, &wanted.key, reading).map(Box::new);
+        }
+        if lock.owner.executor.node != node.id() && wanted.read == Read::Value {
+            grant.changes = share_elements(node, *partition, wanted, &grant);
+        }
+        (grant, if batch > 0 && node.settings(wanted.key.bucket()).buffered { 0 } else { batch })
+    };
+    let (mut found, mut slow) = (Vec::with_capacity(positions.len()), Vec::new());
+    for at in positions {
+        let (partition, wanted) = &keys[at];
+        let own = node.home(*partition).filter(|home| node.is_complete(home));
+        match own.and_then(|home| node.0.store.at_hand_to_show(&home.row(&wanted.key))) {
+            Some((stored, batch)) if reading.confirms(at, stored.record()) => {
+                found.push((wanted.key.clone(), Ok(finish(at, stored.record(), batch))));
+            }
+            _ => slow.push(at),
+        }
+    }
+    let read_slowly = async |at: usize| {
+        let result = read_with_quorum(node, lock, at, &keys[at], reading).await;
+        (keys[at].1.key.clone(), result.map(|(record, batch)| finish(at, &record, batch)))
+    };
+    if !slow.is_empty() {
+        found.extend(join_all(slow.into_iter().map(read_slowly)).await);
+    }
+    found
+}
+
+impl Reading {
+    /// Whether enough homes have said that they have nothing more than this record of the key at a position.
+    fn confirms(&self, position: usize, record: &Record) -> bool {
+        let from = self.dots.partition_point(|(other, _)| *other < position);
+        let mut dots = self.dots[from..].iter().take_while(|(other, _)| *other == position);
+        self.missing[position] == 0
+            && dots.all(|(_, dot)| record.clock.covers(*dot))
+            && record.siblings().iter().all(|sibling| sibling.verifies())
+    }
+}
+
+/// Reads a key from the disk, and from other nodes if they may have more.
+async fn read_with_quorum(
+    node: &Node,
+    lock: &Lock,
+    position: usize,
+    (partition, wanted): &(PartitionId, Wanted),
+    reading: &Reading,
+) -> Result<(Record, BatchId), Box<Failure>> {
+    let (store, key) = (&node.0.store, &wanted.key);
+    let mut own = None;
+    if let Some(home) = node.home(*partition) {
+        let row = home.row(key);
+        own = store.latest(&row).await.ok().map(|stored| (stored.record().clone(), store.batch_of(&row)));
+        if let Some(own) = own.take_if(|(record, _)| {
+            store.check().is_ok() && node.is_complete(&home) && reading.confirms(position, record)
+        }) {
+            return Ok(own);
+        }
+    }
+    let (r, need) = quorum(node, lock, key.bucket());
+    let read = async |need| {
+        let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+        coordinate::read_into_own_copy(node, *partition, key, need, deadline).await
+    };
+    let mut found = read(need).await;
+    if found.is_err() && r < need {
+        found = read(r).await;
+    }
+    match found {
+        // A write that replaces everything needs no answers.
+        Err(_) if wanted.read == Read::Nothing => Ok(own.unwrap_or_default()),
+        found => found.map_err(Box::new),
+    }
+}
+
+/// Returns the changes of a key that this node would refuse, so that the executor refuses their commands before it commits.
+fn refusal(
+    node: &Node,
+    lock: &Lock,
+    partition: PartitionId,
+    key: &Key,
+    reading: &Reading,
+) -> Option<(Refused, Reason)> {
+    let w = lock.w.unwrap_or_else(|| node.settings(key.bucket()).w);
+    if let Err(reason) =
+        coordinate::can_reach_w(node, partition, w).and_then(|()| node.0.store.check().map_err(disk))
+    {
+        return Some((Refused::All, reason));
+    }
+    let no_room = reading.no_room.clone().map(|reason| (Refused::Growth, reason));
+    // The homes may have counted further than a fallback knows.
+    no_room.or_else(|| node.home(partition).is_none().then_some((Refused::Additions, Reason::Unavailable)))
+}
+
+/// Lets an executor on another node get the elements of a large collection. Returns how they differ from the state that it has.
+fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &Grant) -> Bytes {
+    let large = grant.value.as_ref().and_then(elements_of).filter(|elements| elements.is_large());
+    let Some(elements) = large.filter(|elements| Some(elements.checksum()) != wanted.base) else {
+        return Bytes::new();
+    };
+    let (store, row, mut changes) =
+        (&node.0.store, rows::key_row(partition, KIND_DATA, &wanted.key), Writer::new());
+    store.keep_state(&row, elements);
+    if let Some(base) = wanted.base.and_then(|base| store.state(&row, base)) {
+        Changes::write(&mut changes, &base, elements, READ_CHANGES_MAX);
+    }
+    changes.into_bytes()
+}
+
+/// Returns what a record shows at this time.
+pub(super) fn grant_of(record: &Record, read: Read, now_ms: u64) -> Grant {
+    let shown = |record: &Record| Current::from_record(record, Mode::Lww, now_ms).sibling().cloned();
+    let mut value = if record.siblings().len() > 1 {
+        let mut merged = record.clone();
+        merged.show(now_ms);
+        shown(&merged)
+    } else {
+        shown(record)
+    };
+    if let Some(value) = &mut value {
+        // The entries of counters and collections are the store's own.
+        value.meta.retain(|(name, _)| !name.starts_with(b"\0"));
+        if read != Read::Value && matches!(value.content, Content::Value(_)) {
+            value.content = Content::Value(Bytes::new());
+        }
+    }
+    let tag = (!record.siblings().is_empty()).then(|| record.tag());
+    Grant { read, value, changes: Bytes::new(), tag, clock: Context::clock_of(record), refusal: None }
+}
+
+pub(super) fn empty_grant() -> Grant {
+    grant_of(&Record::new(), Read::Value, 0)
+}

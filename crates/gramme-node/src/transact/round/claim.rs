@@ -1,0 +1,96 @@
+//! Gets the doors' claims on the runs that write. A claim travels beside the locks, so it costs no time.
+
+use super::{Round, Setback};
+use crate::shard::state::{ClaimState, Job};
+use crate::transact::{queue, send};
+use gramme_commands::round::{Executed, Outcome};
+use gramme_core::limits::CLAIM_MS;
+use gramme_core::locks::Address;
+use gramme_wire::Reason;
+use gramme_wire::transact::{Claim, Transact};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+impl Round {
+    /// Asks for the claims that the round needs whatever its keys hold. A blocking command is claimed only if it takes something.
+    pub(super) fn ask_for_claims(&mut self) {
+        self.claim(|job| {
+            job.claim == ClaimState::None && job.program.writes() && !job.program.run().is_blocking
+        });
+    }
+
+    /// Makes sure that the doors still want these results, and guard what blocking commands take. Returns `false` if a job has left
+    /// the round, so that the others must run again.
+    pub(super) async fn confirm_claims(&mut self, executed: &Executed) -> Result<bool, Setback> {
+        // If this node has stood still, a door may have given up since its claim.
+        self.node.beat();
+        let valid = ClaimState::Granted(self.node.0.locks.thaws.get());
+        for (job, outcome) in self.jobs.iter_mut().zip(&executed.outcomes) {
+            let Outcome::Finished(finished) = outcome else { continue };
+            let is_needed = !finished.writers.is_empty() || job.taken.is_some();
+            if is_needed && (job.claim != valid || job.taken != finished.taken) {
+                (job.claim, job.taken) = (ClaimState::Due, finished.taken.clone());
+            }
+        }
+        self.claim(|job| job.claim == ClaimState::Due);
+        let jobs = self.jobs.len();
+        self.await_claims().await?;
+        Ok(self.jobs.len() == jobs)
+    }
+
+    fn claim(&mut self, is_wanted: impl Fn(&Job) -> bool) {
+        let (now, mut by_door) = (self.node.0.env.now(), BTreeMap::<Address, Vec<Claim>>::new());
+        for job in self.jobs.iter_mut().filter(|job| is_wanted(job)) {
+            job.claim = ClaimState::Asked(now);
+            by_door.entry(job.door).or_default().push(Claim {
+                id: job.id,
+                ticket: job.ticket,
+                taken: job.taken.clone(),
+            });
+        }
+        for (door, claims) in by_door {
+            send(&self.node, door, Transact::Claim { round: self.owner.round, claims });
+        }
+    }
+
+    pub(super) fn take_claims(&mut self, tickets: &[(u64, bool)]) {
+        let granted = ClaimState::Granted(self.node.0.locks.thaws.get());
+        for job in self.jobs.iter_mut().filter(|job| matches!(job.claim, ClaimState::Asked(_))) {
+            if let Some((_, is_granted)) = tickets.iter().find(|(ticket, _)| *ticket == job.ticket) {
+                job.claim = if *is_granted { granted } else { ClaimState::Denied };
+            }
+        }
+    }
+
+    /// Waits for the answers of the doors. Goes on without the jobs whose claims are denied, or whose doors are silent.
+    pub(super) async fn await_claims(&mut self) -> Result<(), Setback> {
+        self.take_waiting_mail().await?;
+        loop {
+            let (node, now) = (&self.node, self.node.0.env.now());
+            let is_lost = |job: &mut Job| match job.claim {
+                ClaimState::Asked(at) => {
+                    job.door.node != node.id() && (now.since(at) >= CLAIM || !node.reaches(job.door.node))
+                }
+                claim => claim == ClaimState::Denied,
+            };
+            self.jobs.extract_if(.., is_lost).for_each(|job| queue::refuse(node, job, Reason::Locked));
+            if self.jobs.is_empty() {
+                return Err(Setback::Retry);
+            }
+            if !self.jobs.iter().any(|job| matches!(job.claim, ClaimState::Asked(_))) {
+                return Ok(());
+            }
+            let mail = self.mailbox.next().await;
+            self.take(mail).await?;
+        }
+    }
+}
+
+/// Has jobs that move to another round ask again. The answers to their requests go to the round that they leave.
+pub(super) fn forget_requests(jobs: &mut [Job]) {
+    jobs.iter_mut()
+        .filter(|job| matches!(job.claim, ClaimState::Asked(_)))
+        .for_each(|job| job.claim = ClaimState::None);
+}
+
+const CLAIM: Duration = Duration::from_millis(CLAIM_MS);

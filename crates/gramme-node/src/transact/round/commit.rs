@@ -1,0 +1,405 @@
+//! Commits a round: sends its changes to their primaries, sends them on if a primary is lost, and answers the doors.
+
+use super::Round;
+use crate::env::Mono;
+use crate::peers::REDIAL;
+use crate::probe::Probe;
+use crate::shard::state::{Job, Mail};
+use crate::transact::apply::time_for;
+use crate::transact::watch::PROBE_AFTER;
+use crate::transact::{announce_work, queue, send_by};
+use gramme_commands::round::{Executed, Finished, Outcome as Ending};
+use gramme_core::collection::elements_of;
+use gramme_core::limits::{COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, LOCK_KEYS_MAX, REQUEST_MS, elements_ms};
+use gramme_core::locks::Address;
+use gramme_core::{Key, NodeId, Outcome, RequestId};
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Change, Commit, Insist, Ran, Transact};
+use gramme_wire::{Failure, Reason};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// A commit under way.
+struct Progress {
+    /// All its messages are this one with other changes.
+    blank: Commit,
+    open: BTreeMap<Key, Sent>,
+    /// The primaries whose batches are not durable yet.
+    unsynced: BTreeSet<Address>,
+    began: Mono,
+    /// How long a primary may take.
+    timeout: Duration,
+    failure: Option<Box<Failure>>,
+    /// Whether some change has been stored, or may be.
+    may_be_applied: bool,
+}
+
+/// A change whose primary has not answered.
+struct Sent {
+    change: Arc<Change>,
+    to: NodeId,
+    at: Mono,
+    attempts: u32,
+    /// Whether no node that was asked before can have stored it.
+    is_fresh: bool,
+    /// When its primary was lost.
+    lost_at: Option<Mono>,
+}
+
+impl Round {
+    pub(super) async fn commit(mut self, mut executed: Executed, now_ms: u64) {
+        let (changes, work_ms) = self.changes(&mut executed);
+        announce_work(&self.node, work_ms).await;
+        let publishing = (!executed.messages.is_empty()).then(|| self.line_up_to_publish());
+        let result = self.store(changes, now_ms, work_ms).await;
+        if let Some((earlier, _done)) = publishing {
+            if let Some(earlier) = earlier {
+                _ = earlier.await;
+            }
+            let messages = executed.messages.iter().filter(|_| result.is_ok());
+            messages.for_each(|(channel, message)| self.node.0.env.publish(channel, message));
+        }
+        let steps = self.jobs.iter().any(|job| job.program.run().explain).then(|| self.steps());
+        for (job, ending) in std::mem::take(&mut self.jobs).into_iter().zip(executed.outcomes) {
+            let Ending::Finished(finished) = ending else {
+                unreachable!("the other jobs have left the round")
+            };
+            let mut reply = reply_of(&job, finished, &result);
+            if let (Ok(ran), Some(steps), true) = (&mut reply, &steps, job.program.run().explain) {
+                ran.steps.clone_from(steps);
+            }
+            let bytes: usize = reply.iter().flat_map(|ran| &ran.replies).map(Reply::size).sum();
+            announce_work(
+                &self.node,
+                if job.door.node == self.node.id() { 0 } else { bytes as u64 / REPLY_BYTES_PER_MS },
+            )
+            .await;
+            queue::answer(&self.node, job, reply);
+        }
+        self.end();
+    }
+
+    /// Makes a put of each change. Also returns how many milliseconds nodes may be busy with them.
+    fn changes(&self, executed: &mut Executed) -> (Vec<Arc<Change>>, u64) {
+        let (env, mut work_ms, mut kept_bytes) = (&self.node.0.env, 0, 0);
+        let w = self.jobs.first().and_then(|job| job.program.run().w);
+        let mut changes = Vec::with_capacity(executed.changes.len());
+        for (key, change) in std::mem::take(&mut executed.changes) {
+            let locked = &self.attempt.locks[&key];
+            let grant =
+                locked.grant.as_ref().expect("a command does not change a key that could not be read");
+            let request = RequestId(u128::from(env.random()) << 64 | u128::from(env.random()));
+            let is_kept = executed.transaction_keys.contains(&key);
+            let mut put = change.into_put(key, request, grant.clock.clone());
+            put.w = w;
+            let replaces = put.op.edits().is_none_or(|edits| edits.clears);
+            let replaced = grant
+                .value
+                .as_ref()
+                .and_then(elements_of)
+                .filter(|_| replaces && put.op.kept_stamp().is_none());
+            work_ms += put.work_ms() + replaced.map_or(0, |elements| elements_ms(elements.len(), 0));
+            kept_bytes += if is_kept { put.bytes() } else { 0 };
+            changes.push(Change { put, primary: locked.primary, is_kept });
+        }
+        let keeps =
+            kept_bytes <= KEPT_COMMIT_BYTES_MAX && changes.iter().filter(|change| change.is_kept).count() > 1;
+        let shared =
+            changes.into_iter().map(|change| Arc::new(Change { is_kept: change.is_kept && keeps, ..change }));
+        (shared.collect(), work_ms)
+    }
+
+    /// Returns what ends when the round before this one has published, and what this one must drop when it has.
+    fn line_up_to_publish(&self) -> (Option<oneshot::Receiver<()>>, oneshot::Sender<()>) {
+        let (done, next) = oneshot::channel();
+        (self.node.0.rounds.last_publisher.replace(Some(next)), done)
+    }
+
+    /// Waits until W nodes have each change, and the primaries' disks have all that the replies show.
+    async fn store(
+        &mut self,
+        changes: Vec<Arc<Change>>,
+        now_ms: u64,
+        work_ms: u64,
+    ) -> Result<(), Box<Failure>> {
+        let ended_below = self.node.0.rounds.mailboxes.borrow().keys().next().copied().unwrap_or_default();
+        let (owner, stamp) = (self.owner, self.node.next_stamp());
+        let blank = Commit {
+            owner,
+            stamp,
+            now_ms,
+            changes: Vec::new(),
+            again: None,
+            is_last: false,
+            batch: 0,
+            ended_below,
+        };
+        let mut progress = Progress {
+            blank,
+            open: BTreeMap::new(),
+            unsynced: BTreeSet::new(),
+            began: self.node.0.env.now(),
+            timeout: time_for(work_ms),
+            failure: None,
+            may_be_applied: changes.iter().any(|change| change.is_kept),
+        };
+        let parts = parts_of(&changes);
+        for (nth, part) in parts.iter().enumerate() {
+            let is_last = nth + 1 == parts.len();
+            self.send_part(&mut progress, part, is_last).await;
+            if is_last {
+                self.leave_queue();
+            }
+            while !progress.open.is_empty() || !progress.unsynced.is_empty() {
+                let mail = self.mailbox.next().await;
+                self.take_answer(&mut progress, mail);
+            }
+        }
+        let outcome = if progress.may_be_applied { Outcome::MaybeApplied } else { Outcome::NotApplied };
+        progress.failure.map_or(Ok(()), |failure| Err(Box::new(Failure { outcome, ..*failure })))
+    }
+
+    async fn send_part(&mut self, progress: &mut Progress, part: &[Arc<Change>], is_last: bool) {
+        let (node, now) = (self.node.clone(), self.node.0.env.now());
+        let mut messages: BTreeMap<Address, Vec<Arc<Change>>> = BTreeMap::new();
+        for change in part {
+            messages.entry(change.primary).or_default().push(change.clone());
+            let sent = Sent {
+                change: change.clone(),
+                to: change.primary.node,
+                at: now,
+                attempts: 1,
+                is_fresh: true,
+                lost_at: None,
+            };
+            progress.open.insert(change.put.key.clone(), sent);
+        }
+        let keepers = self.keepers(part);
+        for &keeper in &keepers {
+            let others = part.iter().filter(|change| change.is_kept && change.primary != keeper);
+            messages.entry(keeper).or_default().extend(others.cloned());
+        }
+        let unsynced = if is_last { std::mem::take(&mut self.attempt.unsynced) } else { BTreeMap::new() };
+        unsynced.keys().for_each(|&primary| _ = messages.entry(primary).or_default());
+        (progress.unsynced, progress.began) = (unsynced.keys().copied().collect(), now);
+        if is_last {
+            self.attempt.contacts.retain(|contact| !messages.contains_key(contact));
+            self.release();
+        }
+        let (own, remote): (Vec<_>, Vec<_>) = messages.into_iter().partition(|(to, _)| to.node == node.id());
+        for (nth, (to, changes)) in remote.iter().chain(&own).enumerate() {
+            // If this node dies now, another one has all changes, or none is stored.
+            if nth == remote.len() && !keepers.is_empty() {
+                node.0.env.yield_now().await;
+            }
+            let batch = unsynced.get(to).copied().unwrap_or_default();
+            let commit = Commit { changes: changes.clone(), is_last, batch, ..progress.blank.clone() };
+            if !send_by(
+                &node,
+                to.node,
+                gramme_core::PartitionId(to.shard.into()),
+                Transact::Commit(commit),
+                now + progress.timeout,
+            ) {
+                self.attempt.contacts.insert(*to);
+                let unsent = Failure::not_applied(Reason::Unsuitable);
+                let own_keys = changes.iter().filter(|change| change.primary == *to);
+                own_keys.for_each(|change| self.failed(progress, &change.put.key, Box::new(unsent.clone())));
+            }
+        }
+    }
+
+    /// Returns the shards of other nodes that keep the changes of transactions: each that stores one of them.
+    fn keepers(&self, changes: &[Arc<Change>]) -> BTreeSet<Address> {
+        let (node, mut keepers) = (&self.node, BTreeSet::new());
+        for change in changes.iter().filter(|change| change.is_kept) {
+            if change.primary.node != node.id() {
+                keepers.insert(change.primary);
+                continue;
+            }
+            let homes = node.co_homes(node.partition_of(&change.put.key));
+            keepers.extend(homes.into_iter().map(|home| Address { node: home, ..change.primary }));
+        }
+        keepers.retain(|keeper| node.reaches(keeper.node));
+        keepers
+    }
+
+    fn take_answer(&mut self, progress: &mut Progress, mail: Mail) {
+        let now = self.node.0.env.now();
+        match mail {
+            Mail::Message(from, Transact::Committed { results, .. }) => {
+                if results.is_empty() {
+                    progress.unsynced.remove(&from);
+                }
+                for (key, result) in results {
+                    match result {
+                        Ok(()) => progress.may_be_applied |= progress.open.remove(&key).is_some(),
+                        Err(failure) if progress.open.get(&key).is_some_and(|sent| sent.to == from.node) => {
+                            self.failed(progress, &key, failure);
+                        }
+                        Err(_) => {}
+                    }
+                }
+            }
+            Mail::Message(from, Transact::Granted(_)) => _ = self.attempt.contacts.insert(from),
+            Mail::Message(..) => {}
+            Mail::Lost(peer) => {
+                progress
+                    .open
+                    .values_mut()
+                    .filter(|sent| sent.to == peer)
+                    .for_each(|sent| _ = sent.lost_at.get_or_insert(now));
+                self.give_up_batches(progress, |primary| primary == peer);
+                self.watch_changes(progress, now);
+            }
+            Mail::Tick => self.watch_changes(progress, now),
+        }
+    }
+
+    /// Stops waiting for the disks of some primaries. The replies may show what such a primary loses, unless the round has replaced it.
+    fn give_up_batches(&self, progress: &mut Progress, is_given_up: impl Fn(NodeId) -> bool) {
+        for primary in
+            progress.unsynced.extract_if(.., |primary| is_given_up(primary.node)).collect::<Vec<_>>()
+        {
+            let is_only_read = |(key, locked): (&Key, &gramme_commands::round::Locked)| {
+                locked.primary == primary && !progress.open.contains_key(key)
+            };
+            if self.attempt.locks.iter().any(is_only_read) {
+                progress.failure.get_or_insert(Box::new(Failure::not_applied(Reason::Locked)));
+            }
+        }
+    }
+
+    fn watch_changes(&mut self, progress: &mut Progress, now: Mono) {
+        let (node, timeout) = (self.node.clone(), progress.timeout + ANSWER);
+        let mut unanswered = Vec::new();
+        for (key, sent) in &progress.open {
+            if now.since(sent.at) >= PROBE_AFTER {
+                node.probe(sent.to);
+            }
+            // Whether an addition may be sent again depends on whether the primary's process has ended.
+            let may_stop = !self.may_repeat(sent) && sent.change.is_kept;
+            if sent.lost_at.map_or(now.since(sent.at) >= timeout, |at| !may_stop || now.since(at) >= REDIAL) {
+                unanswered.push(key.clone());
+            }
+        }
+        unanswered
+            .iter()
+            .for_each(|key| self.failed(progress, key, Box::new(Failure::maybe_applied(Reason::Unsuitable))));
+        if now.since(progress.began) >= PROBE_AFTER {
+            progress.unsynced.iter().for_each(|primary| node.probe(primary.node));
+        }
+        let is_overdue = now.since(progress.began) >= timeout;
+        self.give_up_batches(progress, |primary| is_overdue || !node.reaches(primary));
+    }
+
+    /// Whether a change that a primary may have stored can go to another one. An addition would count twice if the first primary still
+    /// has it. So it goes only to keep a transaction whole, and only if that primary's process has ended.
+    fn may_repeat(&self, sent: &Sent) -> bool {
+        sent.change.put.op.is_repeatable()
+            || sent.change.is_kept && self.node.0.reach.borrow().has_stopped(sent.to)
+    }
+
+    /// Sends a change that has failed to the next primary, if the last one is at fault. Otherwise the round has failed.
+    fn failed(&mut self, progress: &mut Progress, key: &Key, mut failure: Box<Failure>) {
+        let Some(mut sent) = progress.open.remove(key) else { return };
+        let is_refused = failure.outcome == Outcome::NotApplied;
+        let is_at_fault = match failure.reason {
+            // The other homes have the write, so the primary's own disk has not answered.
+            Reason::Unavailable => failure.needed > 0 && failure.acks.total() >= failure.needed,
+            ref reason => reason.retryable(),
+        };
+        let may_go_on = is_at_fault && sent.attempts < ATTEMPTS_MAX && (is_refused || self.may_repeat(&sent));
+        sent.is_fresh &= is_refused;
+        progress.may_be_applied |= !sent.is_fresh;
+        if !matches!(failure.reason, Reason::Locked | Reason::Stale) {
+            self.avoid(sent.to);
+        }
+        let partition = self.node.partition_of(key);
+        let (to, insist) = self.choose_primary(partition);
+        let again = Commit {
+            changes: vec![sent.change.clone()],
+            again: Some(insist.max(Insist::IfFit)),
+            ..progress.blank.clone()
+        };
+        let now = self.node.0.env.now();
+        progress
+            .open
+            .insert(key.clone(), Sent { to, at: now, attempts: sent.attempts + 1, lost_at: None, ..sent });
+        if may_go_on && send_by(&self.node, to, partition, Transact::Commit(again), now + progress.timeout) {
+            return self.node.0.env.probe(Probe::ChangeSentAgain);
+        }
+        progress.open.remove(key);
+        if matches!(failure.reason, Reason::Unsuitable | Reason::Locked | Reason::Unexpected) {
+            failure.reason = Reason::Unavailable;
+        }
+        progress.failure = Some(failure);
+    }
+
+    /// Describes the round for GRAMME.EXPLAIN.
+    fn steps(&self) -> Vec<String> {
+        let node = &self.node;
+        let executor = node.name_of(node.id());
+        let first = format!(
+            "{executor} ran the command in a round of {}, at attempt {}",
+            self.jobs.len(),
+            self.owner.attempt + 1
+        );
+        let locked = self.attempt.locks.iter().map(|(key, locked)| {
+            format!(
+                "{}: locked at its primary {}",
+                String::from_utf8_lossy(key.key()),
+                node.name_of(locked.primary.node)
+            )
+        });
+        std::iter::once(first).chain(locked).take(gramme_core::limits::EXPLAIN_LINES_MAX).collect()
+    }
+}
+
+/// Divides the changes into parts that fit the queues between nodes. There is at least one.
+fn parts_of(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
+    let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (at, change) in changes.iter().enumerate() {
+        bytes += change.put.bytes();
+        if at > start && (at - start == LOCK_KEYS_MAX || bytes > COMMIT_BYTES_MAX) {
+            parts.push(&changes[start..at]);
+            (start, bytes) = (at, change.put.bytes());
+        }
+    }
+    parts.push(&changes[start..]);
+    parts
+}
+
+/// Returns what the door of a job learns.
+fn reply_of(job: &Job, finished: Finished, stored: &Result<(), Box<Failure>>) -> Result<Ran, Box<Failure>> {
+    let Finished { result, writers, .. } = finished;
+    let Err(failure) = stored else { return result };
+    let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(**failure).clone() });
+    if writers.is_empty() || failure.outcome == Outcome::NotApplied {
+        return Err(unchanged);
+    }
+    let mut failure = failure.clone();
+    if failure.reason == Reason::Locked {
+        failure.reason = Reason::Unavailable;
+    }
+    let mut ran = result?;
+    if job.program.run().is_multi || ran.replies.len() == 1 && ran.end == gramme_wire::transact::End::Complete
+    {
+        return Err(failure);
+    }
+    // The other replies of a pipeline may show these writes.
+    let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(*failure).clone() });
+    for (position, reply) in ran.replies.iter_mut().enumerate() {
+        *reply = Reply::Failed(if writers.contains(&position) { failure.clone() } else { unchanged.clone() });
+    }
+    Ok(ran)
+}
+
+/// How many primaries a change goes to at most.
+const ATTEMPTS_MAX: u32 = 3;
+/// The time for a primary's answer, after its own timeout.
+const ANSWER: Duration = Duration::from_millis(REQUEST_MS / 4);
+/// How fast a slow node encodes and decodes a reply.
+const REPLY_BYTES_PER_MS: u64 = 8 << 10;

@@ -1,0 +1,69 @@
+//! Runs the commands of a round once.
+
+use super::{GUESSING_RUNS_MAX, Place, Round, Setback};
+use crate::shard::Node;
+use crate::transact::read::{empty_grant, grant_of};
+use bytes::Bytes;
+use gramme_commands::round::{Conditions, Executed, Outside, Program, execute};
+use gramme_commands::script;
+use gramme_core::Key;
+use gramme_core::limits::{COMMAND_VISITS_MAX, SCAN_TURN_US, SCRIPT_MS, SHARD_SCRIPT_MS, SHARD_VISITS_MAX};
+use gramme_wire::Failure;
+use gramme_wire::transact::{Grant, Read};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+impl Round {
+    /// `runs` counts this run and the earlier ones of the attempt.
+    pub(super) async fn execute(&mut self, now_ms: u64, runs: usize) -> Result<Executed, Setback> {
+        let conditions = self.conditions(now_ms);
+        if self.place != Place::Shard {
+            if runs >= GUESSING_RUNS_MAX {
+                self.place = Place::WaitingThread;
+            }
+            return self.execute_on_thread(conditions).await;
+        }
+        let (env, programs) =
+            (&self.node.0.env, self.jobs.iter().map(|job| &job.program).collect::<Vec<&Program>>());
+        let mut began = env.now();
+        let pause = async || {
+            if env.now().since(began) >= Duration::from_micros(SCAN_TURN_US) {
+                env.yield_now().await;
+                began = env.now();
+            }
+        };
+        Ok(execute(&programs, &self.attempt.locks, &conditions, &mut Guesses(&self.node, now_ms), pause)
+            .await)
+    }
+
+    fn conditions(&self, now_ms: u64) -> Conditions {
+        let mut settings = BTreeMap::new();
+        for command in self.jobs.iter().flat_map(|job| &job.program.run().commands) {
+            settings.entry(command.database).or_insert_with(|| self.node.settings(command.bucket()));
+        }
+        let are_limits_final = self.place != Place::Shard;
+        let (time_ms, visits_max) = if are_limits_final {
+            (SCRIPT_MS, COMMAND_VISITS_MAX)
+        } else {
+            (SHARD_SCRIPT_MS, SHARD_VISITS_MAX)
+        };
+        let script_limits = script::Limits { time_ms, visits_max, meter: self.node.0.env.script_meter() };
+        Conditions { settings, now_ms, script_limits, visits_max, are_limits_final }
+    }
+}
+
+/// Guesses what a key holds at a time: what this shard has in memory, or else nothing.
+struct Guesses<'n>(&'n Node, u64);
+
+impl Outside for Guesses<'_> {
+    fn look_up(&mut self, key: &Key) -> Result<Grant, Box<Failure>> {
+        let Guesses(node, now_ms) = *self;
+        let own =
+            node.home(node.partition_of(key)).and_then(|home| node.0.store.at_hand_to_show(&home.row(key)));
+        Ok(own.map_or_else(empty_grant, |(stored, _)| grant_of(stored.record(), Read::Value, now_ms)))
+    }
+
+    fn subscribers(&mut self, channel: &Bytes) -> u64 {
+        self.0.0.env.subscribers(channel)
+    }
+}

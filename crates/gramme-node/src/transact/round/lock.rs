@@ -1,0 +1,280 @@
+//! Asks primaries for locks, and takes their answers.
+
+use super::{Place, Round, Setback};
+use crate::env::Mono;
+use crate::probe::Probe;
+use crate::shard::fetch;
+use crate::shard::state::Mail;
+use crate::store::rows::{self, KIND_DATA};
+use crate::transact::watch::{PROBE_AFTER, unless_lost};
+use crate::transact::{send_by, shard_of};
+use gramme_commands::round::Locked;
+use gramme_core::collection::elements_of;
+use gramme_core::limits::{LOCK_KEYS_MAX, RESP_COMMAND_BYTES_MAX};
+use gramme_core::locks::Address;
+use gramme_core::{Content, Key, NodeId, PartitionId, Record};
+use gramme_wire::transact::{Grant, Granted, Insist, Lock, Read, Run, Transact, Wanted};
+use gramme_wire::{Failure, Reason};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A lock that has been asked for.
+pub(super) struct Request {
+    partition: PartitionId,
+    read: Read,
+    node: NodeId,
+    insist: Insist,
+    /// When the request was sent, or the primary last said that it waits; `None` if it has yet to be sent.
+    heard_at: Option<Mono>,
+    /// How often it has been sent on to another node.
+    moves: u32,
+}
+
+impl Round {
+    /// Waits until the round holds the locks of these keys.
+    pub(super) async fn lock(&mut self, keys: Vec<(Key, Read)>) -> Result<(), Setback> {
+        for some in keys.chunks(LOCK_KEYS_MAX) {
+            for (key, read) in some {
+                let partition = self.node.partition_of(key);
+                let (node, insist) = self.choose_primary(partition);
+                let request = Request { partition, read: *read, node, insist, heard_at: None, moves: 0 };
+                self.attempt.requests.insert(key.clone(), request);
+            }
+            self.take_waiting_mail().await?;
+            if self.attempt.is_wounded {
+                return Err(self.give_way());
+            }
+            self.send_requests(|_| true);
+            while !self.attempt.requests.is_empty() {
+                let mail = self.mailbox.next().await;
+                self.take(mail).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn take_waiting_mail(&mut self) -> Result<(), Setback> {
+        loop {
+            let Some(mail) = self.mailbox.mail.borrow_mut().pop_front() else { return Ok(()) };
+            self.take(mail).await?;
+        }
+    }
+
+    /// Takes mail before the commit.
+    pub(super) async fn take(&mut self, mail: Mail) -> Result<(), Setback> {
+        match mail {
+            Mail::Message(from, Transact::Granted(granted)) => return self.take_grants(from, granted).await,
+            Mail::Message(from, Transact::Moved { keys, to, .. }) => self.moved(from.node, &keys, to),
+            Mail::Message(from, Transact::Blocked { keys, .. }) => return self.blocked(from, &keys),
+            Mail::Message(_, Transact::Claimed { tickets, .. }) => self.take_claims(&tickets),
+            // A wound is a request. A round that needs no further lock goes on.
+            Mail::Message(_, Transact::Wound { .. }) if self.attempt.requests.is_empty() => {
+                self.attempt.is_wounded = true
+            }
+            Mail::Message(_, Transact::Wound { .. }) => return Err(self.give_way()),
+            Mail::Message(..) => {}
+            Mail::Lost(peer) if self.attempt.contacts.iter().any(|contact| contact.node == peer) => {
+                return Err(Setback::Retry);
+            }
+            Mail::Lost(_) => {}
+            Mail::Tick if self.node.0.env.now() >= self.deadline() => return Err(Setback::Retry),
+            Mail::Tick => self.watch_requests(),
+        }
+        Ok(())
+    }
+
+    fn give_way(&self) -> Setback {
+        self.node.0.env.probe(Probe::RoundWounded);
+        Setback::Retry
+    }
+
+    /// Returns the node to ask for locks in a partition, and whether it must take over.
+    pub(super) fn choose_primary(&self, partition: PartitionId) -> (NodeId, Insist) {
+        let first = self.node.first_in_reach(partition, &[]).unwrap_or(self.node.id());
+        if !self.avoided.contains(&first) {
+            return (first, Insist::No);
+        }
+        // If so many nodes are unfit, the others are likely to be too. The first home then serves what needs no room.
+        let next =
+            self.node.first_in_reach(partition, &self.avoided).filter(|_| self.avoided.len() < AVOIDED_MAX);
+        next.map_or((first, Insist::Always), |next| (next, Insist::IfFit))
+    }
+
+    /// Sends those of the unsent requests that `is_due` chooses, with one message for each shard.
+    fn send_requests(&mut self, is_due: impl Fn(&Request) -> bool) {
+        let (node, now, deadline) = (self.node.clone(), self.node.0.env.now(), self.deadline());
+        let mut messages: BTreeMap<(Address, Insist), (PartitionId, Vec<Wanted>)> = BTreeMap::new();
+        for (key, request) in self
+            .attempt
+            .requests
+            .iter_mut()
+            .filter(|(_, request)| request.heard_at.is_none() && is_due(request))
+        {
+            request.heard_at = Some(now);
+            let is_remote = request.node != node.id() && request.read == Read::Value;
+            let base = is_remote
+                .then(|| node.0.store.base(&rows::key_row(request.partition, KIND_DATA, key)))
+                .flatten();
+            let to = Address { node: request.node, shard: shard_of(&node, request.partition) as u8 };
+            let (_, keys) = messages.entry((to, request.insist)).or_insert((request.partition, Vec::new()));
+            keys.push(Wanted {
+                key: key.clone(),
+                read: request.read,
+                base: base.map(|elements| elements.checksum()),
+            });
+        }
+        let Some(run) = self.jobs.first().map(|job| job.program.run().clone()) else { return };
+        for ((to, insist), (partition, keys)) in messages {
+            self.attempt.contacts.insert(to);
+            let (owner, exclusive, bytes_max) =
+                (self.owner, self.attempt.is_exclusive, value_bytes_max(&run) as u64);
+            let lock = Lock { owner, exclusive, insist, r: run.r, w: run.w, bytes_max, keys };
+            if !send_by(&node, to.node, partition, Transact::Lock(lock), deadline) {
+                // The next tick sends them elsewhere.
+                self.avoid(to.node);
+                let unsent = self.attempt.requests.iter().filter(|(_, request)| request.node == to.node);
+                for key in unsent.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                    self.redirect(&key, to.node, None);
+                }
+            }
+        }
+    }
+
+    pub(super) fn avoid(&mut self, node: NodeId) {
+        if !self.avoided.contains(&node) {
+            self.avoided.push(node);
+        }
+    }
+
+    fn moved(&mut self, from: NodeId, keys: &[Key], to: Option<NodeId>) {
+        if to.is_none() {
+            self.avoid(from);
+        }
+        keys.iter().for_each(|key| self.redirect(key, from, to));
+        // While the ring changes, two nodes may name each other for a moment.
+        self.send_requests(|request| request.moves <= QUICK_MOVES_MAX);
+    }
+
+    fn redirect(&mut self, key: &Key, from: NodeId, to: Option<NodeId>) {
+        let Some(request) = self.attempt.requests.get(key).filter(|request| request.node == from) else {
+            return;
+        };
+        let (node, insist) = match to {
+            None => self.choose_primary(request.partition),
+            Some(to) if to == from => (from, request.insist),
+            Some(to) if self.node.reaches(to) && !self.avoided.contains(&to) && request.moves < MOVES_MAX => {
+                (to, Insist::No)
+            }
+            // This keeps a partition writeable if only the executor cannot reach its first home.
+            Some(_) => (from, Insist::IfFit),
+        };
+        if let Some(request) = self.attempt.requests.get_mut(key) {
+            *request = Request { node, insist, heard_at: None, moves: request.moves + 1, ..*request };
+        }
+    }
+
+    /// Probes the primaries that have not answered, and repeats requests that may have been lost.
+    fn watch_requests(&mut self) {
+        let now = self.node.0.env.now();
+        let repeats = !self.node.0.reach.borrow().is_busy(now);
+        for request in self.attempt.requests.values_mut() {
+            let waited = request.heard_at.map_or(Duration::ZERO, |at| now.since(at));
+            if waited >= PROBE_AFTER {
+                self.node.probe(request.node);
+            }
+            request.heard_at.take_if(|_| waited >= REPEAT_AFTER && repeats && request.node != self.node.id());
+        }
+        self.send_requests(|_| true);
+    }
+
+    /// Lets the commands that need none of these busy keys go on without the others.
+    fn blocked(&mut self, from: Address, keys: &[Key]) -> Result<(), Setback> {
+        let now = self.node.0.env.now();
+        self.attempt.contacts.insert(from);
+        let waiting = self.attempt.requests.values_mut().filter(|request| request.node == from.node);
+        waiting.for_each(|request| request.heard_at = request.heard_at.map(|_| now));
+        let is_blocked = |key: &Key| keys.binary_search(key).is_ok();
+        if self.queue.as_ref().is_some_and(|(name, ..)| !name.as_ref().is_some_and(is_blocked)) {
+            self.leave_queue();
+        }
+        let needs_them = |job: &crate::shard::state::Job| job.program.keys().any(|(key, _)| is_blocked(key));
+        if self.jobs.iter().all(needs_them) || !self.jobs.iter().any(needs_them) {
+            return Ok(());
+        }
+        let others = self.jobs.extract_if(.., |job| !needs_them(job)).collect();
+        self.split_off(others, Place::Shard);
+        Err(Setback::Retry)
+    }
+
+    async fn take_grants(&mut self, from: Address, granted: Granted) -> Result<(), Setback> {
+        let attempt = &mut self.attempt;
+        attempt.contacts.insert(from);
+        attempt.now_ms = attempt.now_ms.max(granted.now_ms);
+        self.node.observe(granted.clock);
+        if granted.batch > 0 {
+            let batch = attempt.unsynced.entry(from).or_default();
+            *batch = granted.batch.max(*batch);
+        }
+        if granted.is_too_large {
+            return Err(Setback::TooLarge);
+        }
+        for (key, mut grant) in granted.grants {
+            let Some(request) = self.attempt.requests.remove(&key) else { continue };
+            if let Ok(found) = &mut grant
+                && let Err(reason) = self.complete(from.node, request.partition, &key, found).await
+            {
+                if !self.node.reaches(from.node) {
+                    return Err(Setback::Retry);
+                }
+                grant = Err(Box::new(Failure::not_applied(reason)));
+            }
+            if let Ok(Grant { value: Some(value), .. }) = &grant
+                && let Content::Value(bytes) = &value.content
+            {
+                self.attempt.value_bytes += bytes.len();
+            }
+            self.attempt.locks.insert(key, Locked { primary: from, grant });
+        }
+        let bytes_max = self.jobs.first().map_or(usize::MAX, |job| value_bytes_max(job.program.run()));
+        if self.attempt.value_bytes > bytes_max && self.attempt.locks.len() > 1 {
+            Err(Setback::TooLarge)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Gets the elements of a large collection that has come as a summary: from memory and the changes, or else from the primary.
+    async fn complete(
+        &self,
+        primary: NodeId,
+        partition: PartitionId,
+        key: &Key,
+        grant: &mut Grant,
+    ) -> Result<(), Reason> {
+        let is_summary = |value: &mut gramme_core::Sibling| {
+            elements_of(value).is_some_and(|elements| elements.is_summary())
+        };
+        let Some(value) = grant.value.take_if(|value| grant.read == Read::Value && is_summary(value)) else {
+            return Ok(());
+        };
+        let (node, mut record) = (&self.node, Record::with_only(value));
+        let fetching = fetch::complete(node, primary, partition, key, &mut record, &grant.changes, |_| true);
+        unless_lost(node, primary, self.deadline(), fetching).await.unwrap_or(Err(Reason::Unavailable))?;
+        let row = rows::key_row(partition, KIND_DATA, key);
+        record.large_collections().for_each(|elements| node.0.store.borrow(&row, elements));
+        grant.value = record.siblings().first().cloned();
+        Ok(())
+    }
+}
+
+/// Returns how many bytes the strings that a round reads may have together.
+pub(super) fn value_bytes_max(run: &Run) -> usize {
+    RESP_COMMAND_BYTES_MAX.min(run.buffer_bytes_max as usize)
+}
+
+const REPEAT_AFTER: Duration = Duration::from_millis(400);
+/// How often a request follows a `Moved` at once. After that it waits for a tick each time.
+const QUICK_MOVES_MAX: u32 = 3;
+/// After so many moves the executor insists.
+const MOVES_MAX: u32 = 16;
+const AVOIDED_MAX: usize = 8;

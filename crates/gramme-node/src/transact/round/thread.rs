@@ -1,0 +1,111 @@
+//! Runs slow commands on a thread of their own, so that the shard serves other keys meanwhile.
+//!
+//! Lua 5.1 cannot yield across `pcall` or a sort function, so a coroutine would not do. The thread has a copy of the locked values,
+//! and asks the shard for anything else.
+
+use super::{Place, Round, Setback};
+use crate::shard::state::Mail;
+use crate::transact::queue;
+use crate::transact::read::empty_grant;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{Either, select};
+use gramme_commands::round::{Conditions, Executed, Outside, Program, execute};
+use gramme_core::Key;
+use gramme_wire::transact::{Grant, Read};
+use gramme_wire::{Failure, Reason};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
+
+/// What the thread says to its shard.
+enum Call {
+    Lock(Key, oneshot::Sender<Result<Grant, Box<Failure>>>),
+    Subscribers(Bytes, oneshot::Sender<u64>),
+    Done(Box<Executed>),
+}
+
+impl Round {
+    pub(super) async fn execute_on_thread(&mut self, conditions: Conditions) -> Result<Executed, Setback> {
+        let (shard, mut calls) = unbounded_channel();
+        let runs: Vec<_> = self.jobs.iter().map(|job| job.program.for_thread()).collect();
+        let (locks, waits) = (self.attempt.locks.clone(), self.place == Place::WaitingThread);
+        self.node.0.env.spawn_thread(Box::new(move || {
+            let programs: Vec<Program> = runs.into_iter().map(|parse| parse()).collect();
+            let (programs, mut outside) =
+                (programs.iter().collect::<Vec<_>>(), Shard { calls: shard.clone(), waits });
+            let executed = execute(&programs, &locks, &conditions, &mut outside, async || ()).now_or_never();
+            // Sending fails if the round has begun again.
+            _ = shard.send(Call::Done(Box::new(executed.expect("nothing here yields"))));
+        }));
+        loop {
+            match self.next_call(&mut calls).await? {
+                Some(Call::Done(executed)) => return Ok(*executed),
+                Some(Call::Subscribers(channel, answer)) => {
+                    _ = answer.send(self.node.0.env.subscribers(&channel))
+                }
+                Some(Call::Lock(key, answer)) => {
+                    if !self.attempt.locks.contains_key(&key) {
+                        self.lock(vec![(key.clone(), Read::Value)]).await?;
+                    }
+                    _ = answer.send(self.attempt.locks[&key].grant.clone());
+                }
+                // The system has no thread to spare.
+                None => {
+                    self.jobs.drain(..).for_each(|job| queue::refuse(&self.node, job, Reason::Overloaded));
+                    return Err(Setback::Retry);
+                }
+            }
+        }
+    }
+
+    async fn next_call(&mut self, calls: &mut UnboundedReceiver<Call>) -> Result<Option<Call>, Setback> {
+        let env = self.node.0.env.clone();
+        if env.waits_for_threads() {
+            let call = calls.blocking_recv();
+            env.sleep_until(env.now() + SIMULATED_STEP).await;
+            return self.take_waiting_mail().await.map(|()| call);
+        }
+        loop {
+            let mail: Mail = match select(pin!(calls.recv()), pin!(self.mailbox.next())).await {
+                Either::Left((call, _)) => return Ok(call),
+                Either::Right((mail, _)) => mail,
+            };
+            self.take(mail).await?;
+        }
+    }
+}
+
+/// The shard, as its thread sees it.
+struct Shard {
+    calls: UnboundedSender<Call>,
+    /// Whether a command waits for the lock of a new key. Otherwise it guesses that the key is empty.
+    waits: bool,
+}
+
+impl Shard {
+    /// Returns `None` if the round has begun again.
+    fn call<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.calls.send(call(answer)).ok()?;
+        answered.blocking_recv().ok()
+    }
+}
+
+impl Outside for Shard {
+    fn look_up(&mut self, key: &Key) -> Result<Grant, Box<Failure>> {
+        if !self.waits {
+            return Ok(empty_grant());
+        }
+        let grant = self.call(|answer| Call::Lock(key.clone(), answer));
+        grant.unwrap_or_else(|| Err(Box::new(Failure::not_applied(Reason::Locked))))
+    }
+
+    fn subscribers(&mut self, channel: &Bytes) -> u64 {
+        self.call(|answer| Call::Subscribers(channel.clone(), answer)).unwrap_or_default()
+    }
+}
+
+/// The time that passes between two calls of a thread while the shard waits for it.
+const SIMULATED_STEP: Duration = Duration::from_millis(5);

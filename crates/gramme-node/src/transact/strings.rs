@@ -1,0 +1,146 @@
+//! GET and SET, which need no round while nobody has locked their key (`docs/commands.md#get-and-set`).
+//!
+//! A GET has the primary among its homes: otherwise it could see the first key of a transaction, and the next GET miss the second. A
+//! SET is coordinated by the primary: at another home it would be lost if a script read before it and stored after it.
+
+use super::door::submit;
+use super::watch::unless_lost;
+use crate::coordinate::{self, Origin};
+use crate::env::Mono;
+use crate::peers::{Answer, Came, Step};
+use crate::request::Get;
+use crate::shard::Node;
+use bytes::Bytes;
+use gramme_commands::{Current, get_reply};
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
+use gramme_core::limits::{REQUEST_MS, SILENCE_MS};
+use gramme_core::{Key, NodeId, Outcome, PartitionId};
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Command, Run};
+use gramme_wire::{Done, Failure, Op, PeerReply, PeerRequest, Put, Reason};
+use std::time::Duration;
+
+pub(crate) async fn get(
+    node: &Node,
+    partition: PartitionId,
+    get: Get,
+    deadline: Mono,
+) -> Result<Reply, Failure> {
+    let (key, r) = (get.key.clone(), get.r);
+    let (settings, n) = (node.settings(key.bucket()), node.0.live.borrow().reads().n());
+    let count = |level: Level| level.resolve(n).unwrap_or(n);
+    // A client whose quorums do not overlap has chosen speed.
+    let is_strict = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
+    let primary = node.first_in_reach(partition, &[]).filter(|_| is_strict);
+    let is_open = primary.is_none_or(|primary| match primary == node.id() {
+        true => node.may_read_unlocked(partition, &key),
+        false => !node.is_silent(primary),
+    });
+    if is_open {
+        let _counted = node.under_way();
+        match coordinate::get_with(node, partition, get, primary, deadline).await {
+            Ok(mut got) => {
+                got.record.show(got.now_ms);
+                return Ok(get_reply(Current::from_record(&got.record, got.mode, got.now_ms)));
+            }
+            Err(failure) if failure.reason != Reason::Locked => return Err(failure),
+            Err(_) => {}
+        }
+    }
+    let run = Run { r, ..run_of(&key, "GET", [])? };
+    Box::pin(run_alone(node, run, Came::from_here(node.0.env.now()))).await
+}
+
+pub(crate) async fn set(
+    node: &Node,
+    partition: PartitionId,
+    mut put: Put,
+    came: Came,
+    deadline: Mono,
+) -> Result<Reply, Failure> {
+    let counted = node.under_way();
+    let result = match node.first_in_reach(partition, &[]).filter(|&primary| primary != node.id()) {
+        None => set_here(node, partition, &mut put, came, deadline).await,
+        Some(primary) => Box::pin(forward(node, partition, primary, &put, came, deadline)).await,
+    };
+    drop(counted);
+    let outcome = match result {
+        Ok(_) => return Ok(Reply::Ok),
+        // The primary is locked, lost, or cannot store anything.
+        Err(failure) if failure.reason == Reason::Locked => failure.outcome,
+        Err(failure) if failure.outcome == Outcome::NotApplied && failure.reason.retryable() => {
+            failure.outcome
+        }
+        Err(failure) => return Err(failure),
+    };
+    let Op::Set(value) = put.op else { return Err(Failure::invalid("a SET must have a value")) };
+    let expiry = match (put.expires_ms, put.ttl_ms) {
+        (Some(at), _) => Some(("PXAT", at)),
+        (None, ttl_ms) => ttl_ms.filter(|&ms| ms > 0).map(|ms| ("PX", ms)),
+    };
+    let options = expiry.into_iter().flat_map(|(name, ms)| [Bytes::from(name), ms.to_string().into()]);
+    let run = Run { w: put.w, ..run_of(&put.key, "SET", [value].into_iter().chain(options))? };
+    let result = Box::pin(run_alone(node, run, came)).await;
+    result.map_err(|failure| Failure { outcome: failure.outcome.max(outcome), ..failure })
+}
+
+/// Coordinates a SET that another node has sent to this one as the primary.
+pub(crate) async fn set_for_peer(node: &Node, partition: PartitionId, mut put: Put, came: Came) -> PeerReply {
+    let _counted = node.under_way();
+    let result = set_here(node, partition, &mut put, came, came.at + Duration::from_millis(REQUEST_MS)).await;
+    PeerReply::Forward { result: result.map(Box::new).map_err(Box::new) }
+}
+
+async fn set_here(
+    node: &Node,
+    partition: PartitionId,
+    put: &mut Put,
+    came: Came,
+    deadline: Mono,
+) -> Result<Done, Failure> {
+    if !node.may_overwrite(partition, &put.key) || !node.is_fit() {
+        return Err(Failure::not_applied(Reason::Locked));
+    }
+    coordinate::begin_as_primary(node, partition, put, Origin::Client(came), deadline).await?.finish().await
+}
+
+async fn forward(
+    node: &Node,
+    partition: PartitionId,
+    primary: NodeId,
+    put: &Put,
+    came: Came,
+    deadline: Mono,
+) -> Result<Done, Failure> {
+    if node.may_have_waited(came) {
+        return Err(Failure::not_applied(Reason::Frozen));
+    }
+    // The primary must not begin the write after this node has given it up: it would hide what was written since.
+    let begin_by = node.0.env.now() + Duration::from_millis(SILENCE_MS);
+    let mut gather = node.0.routes.open(partition, begin_by);
+    gather.ask(primary, PeerRequest::Set { put: Box::new(put.clone()) });
+    let answer = std::future::poll_fn(|cx| gather.poll_answer(cx));
+    match unless_lost(node, primary, deadline + Duration::from_millis(SILENCE_MS), answer).await {
+        Some(Step::Answer(_, Answer::Said(PeerReply::Forward { result }))) => {
+            result.map(|done| *done).map_err(|failure| *failure)
+        }
+        Some(Step::Answer(_, Answer::Said(PeerReply::Refused { failure }))) => Err(*failure),
+        Some(Step::Answer(_, Answer::Unsent)) => Err(Failure::not_applied(Reason::Locked)),
+        _ => Err(Failure::maybe_applied(Reason::Locked)),
+    }
+}
+
+/// Returns the run of one command over one key.
+fn run_of(key: &Key, name: &'static str, rest: impl IntoIterator<Item = Bytes>) -> Result<Run, Failure> {
+    let database = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
+    let database = database.ok_or_else(|| Failure::invalid("the bucket is no database of Redis clients"))?;
+    let words = [Bytes::from(name), Bytes::copy_from_slice(key.key())].into_iter().chain(rest).collect();
+    Ok(Run::pipeline(vec![Command::new(database as u8, words)]))
+}
+
+async fn run_alone(node: &Node, run: Run, came: Came) -> Result<Reply, Failure> {
+    match submit(node, run, came, None).await?.replies.pop() {
+        Some(Reply::Failed(failure)) => Err(*failure),
+        reply => reply.ok_or_else(|| Failure::maybe_applied(Reason::Unavailable)),
+    }
+}

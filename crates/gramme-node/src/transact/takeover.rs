@@ -1,0 +1,235 @@
+//! Makes this node the primary of partitions, and hands them over to another one (`docs/commands.md#primaries`).
+//!
+//! After a ring change or a restart, nodes disagree for a moment about the first home. So a candidate serves only once every member in
+//! reach has accepted its term, and the last primary accepts it only once its locks have ended and its writes have reached W. A member
+//! that is not ready stays silent, and the candidate asks again.
+
+use super::grant::wound;
+use super::{pass_on, send, send_by, split_by_shard};
+use crate::probe::Probe;
+use crate::shard::Node;
+use gramme_core::limits::SILENCE_MS;
+use gramme_core::locks::{Address, Owner};
+use gramme_core::terms::Term;
+use gramme_core::{NodeId, PartitionId, Seen, Stamp};
+use gramme_wire::transact::{Insist, Recover, Transact};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// What this node does with a request for locks in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Primary,
+    TakingOver,
+    /// The executor must ask this node; with `None` the next one, since this one cannot take writes.
+    Moved(Option<NodeId>),
+}
+
+/// Decides whether this node serves a partition, and starts a term if it should and does not.
+pub(super) fn standing(
+    node: &Node,
+    partition: PartitionId,
+    insist: Insist,
+    writes: bool,
+    is_fit: bool,
+) -> Standing {
+    let is_primary = node.is_primary(partition);
+    if !is_fit && insist != Insist::Always && (writes || !is_primary || node.is_leaving()) {
+        return Standing::Moved(None);
+    }
+    if is_primary {
+        return Standing::Primary;
+    }
+    if let Some(other) = better_primary(node, partition).filter(|_| insist == Insist::No) {
+        return Standing::Moved(Some(other));
+    }
+    if may_start_term(node, partition) {
+        start_terms(node, partition, is_fit);
+    }
+    if node.is_primary(partition) { Standing::Primary } else { Standing::TakingOver }
+}
+
+/// Returns another node that should be the primary: one that has started a term by a newer layout, or the first home in reach.
+fn better_primary(node: &Node, partition: PartitionId) -> Option<NodeId> {
+    let term = node.0.locks.office(partition).primacy.term();
+    let is_ahead = term.layout > node.layout_number() && node.reaches(term.node);
+    (if is_ahead { Some(term.node) } else { node.first_in_reach(partition, &[]) })
+        .filter(|&first| first != node.id())
+}
+
+fn may_start_term(node: &Node, partition: PartitionId) -> bool {
+    let (now, office) = (node.0.env.now(), node.0.locks.office(partition));
+    // A node to which this one has just given way gets the time to serve those who wait for it.
+    let has_just_yielded =
+        office.primacy.term().node != node.id() && office.changed_at.is_some_and(|at| now.since(at) < TURN);
+    !office.primacy.is_candidate() && !has_just_yielded
+}
+
+/// Starts a term for this partition, and for all others of the shard whose first home in reach is this node. One message serves all.
+fn start_terms(node: &Node, wanted: PartitionId, is_fit: bool) {
+    let is_due = |&other: &PartitionId| {
+        is_fit
+            && !node.is_primary(other)
+            && better_primary(node, other).is_none()
+            && may_start_term(node, other)
+    };
+    let partitions: BTreeSet<PartitionId> = node.own_partitions().filter(is_due).chain([wanted]).collect();
+    for &partition in &partitions {
+        let (layout, mut office) = (node.layout_number(), node.0.locks.office(partition));
+        office.primacy.start_term(node.id(), layout);
+        office.changed_at = Some(node.0.env.now());
+    }
+    node.0.rounds.candidacies.borrow_mut().extend(&partitions);
+    node.0.rounds.keep_ticking();
+    ask_members(node, &partitions);
+    serve_accepted(node);
+}
+
+/// Asks the members again that have not accepted this node's terms.
+pub(super) fn repeat(node: &Node) {
+    serve_accepted(node);
+    let partitions = node.0.rounds.candidacies.borrow().clone();
+    if !partitions.is_empty() {
+        ask_members(node, &partitions);
+    }
+}
+
+fn ask_members(node: &Node, partitions: &BTreeSet<PartitionId>) {
+    let (now, locks) = (node.0.env.now(), &node.0.locks);
+    let (members, lost): (Vec<NodeId>, Vec<NodeId>) = node.peers().partition(|&peer| node.reaches(peer));
+    for member in members {
+        let awaited =
+            partitions.iter().copied().filter(|&partition| locks.office(partition).primacy.awaits(member));
+        let terms: Vec<(PartitionId, Term)> =
+            awaited.map(|partition| (partition, locks.office(partition).primacy.term())).collect();
+        let Some(began) = terms.iter().filter_map(|(partition, _)| locks.office(*partition).changed_at).min()
+        else {
+            continue;
+        };
+        let waits_for_lost = now.since(began) < SILENCE;
+        let recover = Recover { terms: terms.clone(), lost: lost.clone(), waits_for_lost };
+        if send_by(node, member, terms[0].0, Transact::Recover(recover), now + SILENCE) {
+            if now > began {
+                node.probe(member);
+            }
+        } else if !waits_for_lost {
+            // It runs a release without rounds, and so is no primary.
+            terms.into_iter().for_each(|(partition, term)| {
+                locks.office(partition).primacy.accepted_by(member, term, None)
+            });
+        }
+    }
+}
+
+/// Begins to serve the partitions whose terms all members in reach have accepted.
+fn serve_accepted(node: &Node) {
+    let mut candidacies = node.0.rounds.candidacies.borrow_mut();
+    if candidacies.is_empty() {
+        return;
+    }
+    let (members, lost): (Vec<NodeId>, Vec<NodeId>) = node.peers().partition(|&peer| node.reaches(peer));
+    let has_settled = lost.iter().all(|&peer| node.0.reach.borrow().has_settled(peer, node.0.env.now()));
+    let mut took_over = false;
+    candidacies.retain(|&partition| {
+        let primacy = &mut node.0.locks.office(partition).primacy;
+        took_over |= has_settled && primacy.try_to_serve(&members);
+        primacy.is_candidate()
+    });
+    drop(candidacies);
+    if took_over {
+        node.0.env.probe(Probe::TookOver);
+        node.0.locks.took_over.notify();
+    }
+}
+
+/// Waits until this node has taken over some partitions, or for so long.
+pub(super) async fn await_news(node: &Node, longest: Duration) {
+    let (env, mut looks) = (&node.0.env, 0..);
+    // The second look comes with a notification, or with the timer.
+    node.until(env.now() + longest, &node.0.locks.took_over, || looks.next().filter(|&nth| nth > 0)).await;
+}
+
+/// Answers another node that has started terms.
+pub(super) fn answer(node: &Node, from: Address, mut recover: Recover) {
+    recover.terms.retain(|(partition, _)| usize::from(partition.0) < node.live().partitions());
+    for (shard, terms) in split_by_shard(node, &mut recover.terms, |(partition, _)| *partition) {
+        pass_on(node, shard, from, Transact::Recover(Recover { terms, ..recover.clone() }), node.0.env.now());
+    }
+    let (locks, was_left_out) = (&node.0.locks, recover.lost.contains(&node.id()));
+    let (mut answers, mut owners) = (Vec::new(), BTreeSet::<Owner>::new());
+    let has_lost_them =
+        !recover.waits_for_lost || recover.lost.iter().filter(|&&lost| !has_lost(node, lost)).count() == 0;
+    for (partition, term) in recover.terms {
+        let mut office = locks.office(partition);
+        let known = office.primacy.term();
+        if !office.primacy.follow(term) {
+            answers.push((partition, known, None));
+            continue;
+        }
+        office.changed_at = Some(node.0.env.now());
+        drop(office);
+        owners.extend(locks.table.borrow().owners_in(partition));
+        if has_lost_them && locks.is_drained(partition) {
+            answers.push((partition, term, node.home(partition).map(|home| home.seen().clone())));
+        }
+    }
+    owners.retain(|owner| {
+        let mut tenures = locks.tenures.borrow_mut();
+        let tenure = tenures.get_mut(owner).expect("each owner has a tenure");
+        tenure.is_doubtful |= was_left_out;
+        !tenure.is_local
+    });
+    wound(node, owners);
+    if !answers.is_empty() && !was_left_out {
+        send(node, from, Transact::Recovered { clock: node.0.hlc.borrow().last(), terms: answers });
+    }
+}
+
+/// Whether this node has lost a member that a candidate goes on without. Otherwise the candidate may only be about to connect to it.
+fn has_lost(node: &Node, member: NodeId) -> bool {
+    node.probe(member);
+    let reach = node.0.reach.borrow();
+    match node.reaches(member) {
+        true => reach.silent_for(member) >= SILENCE / 4,
+        false => reach.has_settled(member, node.0.env.now()),
+    }
+}
+
+/// Takes a member's answer.
+pub(super) fn answered(
+    node: &Node,
+    from: NodeId,
+    clock: Stamp,
+    terms: Vec<(PartitionId, Term, Option<Seen>)>,
+) {
+    node.observe(clock);
+    for (partition, term, seen) in
+        terms.into_iter().filter(|(partition, ..)| usize::from(partition.0) < node.live().partitions())
+    {
+        let mut office = node.0.locks.office(partition);
+        if term > office.primacy.term() {
+            // Those who wait for the partition start a higher term at once.
+            office.primacy.follow(term);
+            office.changed_at = None;
+        } else {
+            office.primacy.accepted_by(from, term, seen.as_ref());
+        }
+    }
+    serve_accepted(node);
+    node.0.locks.took_over.notify();
+}
+
+/// Stops serving when a member comes into reach, since it may have been a primary too. Tells it of the terms that began without it.
+pub(super) fn resign_before(node: &Node, member: NodeId) {
+    let served = node.0.locks.resign().into_iter();
+    let terms: Vec<(PartitionId, Term)> =
+        served.map(|partition| (partition, node.0.locks.office(partition).primacy.term())).collect();
+    if let Some(&(first, _)) = terms.first() {
+        let recover = Recover { terms, lost: vec![member], waits_for_lost: false };
+        send_by(node, member, first, Transact::Recover(recover), node.0.env.now() + SILENCE);
+    }
+}
+
+const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
+/// For so long after a node has given way, it starts no term of its own. This is longer than a candidate waits before it asks again.
+const TURN: Duration = Duration::from_millis(25);

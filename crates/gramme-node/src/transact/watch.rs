@@ -1,0 +1,182 @@
+//! Watches the timeouts of runs, rounds and locks, and acts when a peer is lost or returns. One task does this for all of them, and
+//! sleeps while there are none.
+
+use super::{kept, send, takeover};
+use crate::coordinate::within;
+use crate::env::Mono;
+use crate::peers::REDIAL;
+use crate::request::Health;
+use crate::shard::Node;
+use crate::shard::state::{Mail, News};
+use gramme_core::NodeId;
+use gramme_core::limits::REQUEST_MS;
+use gramme_core::locks::Owner;
+use gramme_wire::transact::Transact;
+use std::pin::pin;
+use std::time::Duration;
+
+pub(crate) async fn tick_forever(node: Node) {
+    let (env, rounds) = (&node.0.env, &node.0.rounds);
+    for ticks in 0_u64.. {
+        rounds.has_work.wait_for(|| rounds.is_ticking.get().then_some(())).await;
+        let before = env.now();
+        env.sleep_until(before + TICK).await;
+        let now = env.now();
+        // If this shard itself was held up, the answers may be waiting in its sockets.
+        let silent = node.0.reach.borrow_mut().count(now.since(before).min(2 * TICK), now);
+        silent.into_iter().for_each(|peer| give_up(&node, peer));
+        if ticks.is_multiple_of(TICKS_PER_PING) {
+            let probed: Vec<NodeId> = node.0.reach.borrow().probed().collect();
+            probed.into_iter().for_each(|peer| node.ping_own_shard(peer));
+        }
+        watch_runs(&node, now);
+        watch_locks(&node, now);
+        takeover::repeat(&node);
+        kept::expire(&node, now);
+        tell_rounds(&node, || Mail::Tick);
+        rounds.is_ticking.set(!is_idle(&node));
+    }
+}
+
+fn is_idle(node: &Node) -> bool {
+    let rounds = &node.0.rounds;
+    rounds.submitted.borrow().is_empty()
+        && rounds.mailboxes.borrow().is_empty()
+        && rounds.candidacies.borrow().is_empty()
+        && rounds.kept.borrow().is_empty()
+        && node.0.locks.tenures.borrow().is_empty()
+        && node.0.reach.borrow().probed().next().is_none()
+}
+
+fn watch_runs(node: &Node, now: Mono) {
+    for submitted in node.0.rounds.submitted.borrow_mut().values_mut() {
+        let (waited, is_remote) = (now.since(submitted.sent_at), submitted.executor != node.id());
+        if waited >= PROBE_AFTER {
+            node.probe(submitted.executor);
+        }
+        if now >= submitted.deadline {
+            submitted.notify(News::TimedOut);
+        } else if !node.reaches(submitted.executor) {
+            submitted.notify(News::Lost);
+        } else if waited >= RESEND_AFTER && is_remote && submitted.is_small && submitted.claim.is_none() {
+            submitted.notify(News::Overdue);
+        }
+    }
+}
+
+/// Ends the locks whose time is over, and asks about those that have been held for long.
+fn watch_locks(node: &Node, now: Mono) {
+    let (mut ended, mut old) = (Vec::new(), Vec::<Owner>::new());
+    for (owner, tenure) in node.0.locks.tenures.borrow_mut().iter_mut().filter(|(_, tenure)| !tenure.is_local)
+    {
+        if now.since(tenure.heard_at) >= PROBE_AFTER {
+            node.probe(owner.executor.node);
+        }
+        if !node.reaches(owner.executor.node) {
+            tenure.ends_at = tenure.ends_at.min(now + ORPHANED);
+        }
+        if now >= tenure.ends_at {
+            ended.push(*owner);
+        } else if now.since(tenure.heard_at) >= INQUIRE_AFTER && tenure.ends_at > now + ORPHANED {
+            tenure.heard_at = now;
+            old.push(*owner);
+        }
+    }
+    ended.into_iter().for_each(|owner| node.0.locks.release(owner));
+    old.into_iter().for_each(|owner| _ = send(node, owner.executor, Transact::Inquire { owner }));
+}
+
+fn tell_rounds(node: &Node, mail: impl Fn() -> Mail) {
+    node.0.rounds.mailboxes.borrow().values().for_each(|mailbox| mailbox.push(mail()));
+}
+
+/// Gives up the connected peers that the detector takes for down, so that the first command after a quiet time need not wait for them.
+pub(crate) fn give_up_the_quiet(node: &Node) {
+    let is_busy = node.0.reach.borrow().is_busy(node.0.env.now());
+    let is_quiet = |&peer: &NodeId| !is_busy && node.reaches(peer) && node.health(peer) == Health::Down;
+    node.peers().filter(is_quiet).for_each(|peer| give_up(node, peer));
+}
+
+fn give_up(node: &Node, peer: NodeId) {
+    node.0.reach.borrow_mut().went_silent(peer, node.0.env.now());
+    lost(node, peer);
+}
+
+pub(crate) fn disconnected(node: &Node, peer: NodeId) {
+    node.0.reach.borrow_mut().disconnected(peer, node.0.env.now());
+    lost(node, peer);
+}
+
+fn lost(node: &Node, peer: NodeId) {
+    let mut submitted = node.0.rounds.submitted.borrow_mut();
+    submitted.values_mut().filter(|run| run.executor == peer).for_each(|run| run.notify(News::Lost));
+    drop(submitted);
+    let ends_at = node.0.env.now() + ORPHANED;
+    for (_, tenure) in
+        node.0.locks.tenures.borrow_mut().iter_mut().filter(|(owner, _)| owner.executor.node == peer)
+    {
+        tenure.ends_at = tenure.ends_at.min(ends_at);
+    }
+    tell_rounds(node, || Mail::Lost(peer));
+    kept::finish(node, peer);
+}
+
+/// Called when a peer's process is known to have ended.
+pub(crate) fn stopped(node: &Node, peer: NodeId) {
+    let is_connected = node.0.detector.borrow().is_connected(peer);
+    if !is_connected && node.0.reach.borrow_mut().stopped(peer, node.0.env.now()) {
+        tell_rounds(node, || Mail::Tick);
+        kept::finish(node, peer);
+    }
+}
+
+pub(crate) fn connected(node: &Node, peer: NodeId) {
+    node.0.reach.borrow_mut().connected(peer);
+    takeover::resign_before(node, peer);
+}
+
+/// Called for each reply of a peer.
+pub(crate) fn replied(node: &Node, peer: NodeId) {
+    let has_returned = node.0.reach.borrow_mut().replied(peer);
+    if has_returned {
+        takeover::resign_before(node, peer);
+    }
+}
+
+/// Gives the rounds that hold locks here the time to commit, before this node stops.
+pub(crate) async fn finish_locks(node: &Node) {
+    let (env, end) = (&node.0.env, node.0.env.now() + Duration::from_millis(REQUEST_MS));
+    while !node.0.locks.tenures.borrow().is_empty() && env.now() < end {
+        env.sleep_until(env.now() + TICK).await;
+    }
+}
+
+/// Waits for work that depends on a peer. Returns `None` if the peer is lost first, or the deadline comes.
+pub(super) async fn unless_lost<T>(
+    node: &Node,
+    peer: NodeId,
+    deadline: Mono,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let mut work = pin!(work);
+    loop {
+        if let Some(done) = within(node, deadline.min(node.0.env.now() + PROBE_AFTER), work.as_mut()).await {
+            return Some(done);
+        }
+        if !node.reaches(peer) || node.0.env.now() >= deadline {
+            return None;
+        }
+        node.probe(peer);
+    }
+}
+
+pub(super) const TICK: Duration = Duration::from_millis(10);
+/// A shard that has waited so long for a peer finds out whether it still answers.
+pub(super) const PROBE_AFTER: Duration = Duration::from_millis(20);
+/// A ping may be lost, so it is repeated.
+const TICKS_PER_PING: u64 = 5;
+/// A door sends a run again that nobody has claimed or answered for so long.
+const RESEND_AFTER: Duration = Duration::from_millis(REQUEST_MS);
+const INQUIRE_AFTER: Duration = Duration::from_millis(250);
+/// How long the locks of a lost executor stay, so that the nodes which keep its commits can finish them.
+const ORPHANED: Duration = REDIAL;

@@ -1,0 +1,223 @@
+//! One encoding for each type that the messages of rounds are made of. A struct is its fields in order, and an enum is a byte for
+//! its variant and then that variant's fields.
+
+use super::client::{read_failure, read_put, read_reason, write_failure, write_put, write_reason};
+use super::source::Source;
+use crate::frame::WireError;
+use crate::outgoing::FrameWriter;
+use crate::{Failure, Put, Reason};
+use bytes::Bytes;
+use gramme_core::bucket::Level;
+use gramme_core::codec::{decode_record, encode_record, read_clock, write_clock};
+use gramme_core::collection::Kind;
+use gramme_core::seen::write_seen;
+use gramme_core::{Clock, Dot, Incarnation, Key, NodeId, PartitionId, Record, Seen, Sibling, Stamp};
+use std::sync::Arc;
+
+pub(super) trait Field: Sized {
+    fn write(&self, w: &mut FrameWriter<'_>);
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError>;
+}
+
+/// Implements [`Field`] for types, each from the expression that writes it and the one that reads it.
+macro_rules! fields {
+    ($value:ident, $w:ident, $r:ident; $($name:ty: $write:expr, $read:expr;)*) => {$(
+        impl Field for $name {
+            fn write(&self, $w: &mut FrameWriter<'_>) {
+                let $value = self;
+                $write
+            }
+
+            fn read($r: &mut Source<'_>) -> Result<Self, WireError> {
+                Ok($read)
+            }
+        }
+    )*};
+}
+
+/// Implements [`Field`] for structs, from the order of their fields.
+macro_rules! structs {
+    ($($name:ident { $($field:ident),* })*) => {$(
+        impl Field for $name {
+            fn write(&self, w: &mut FrameWriter<'_>) {
+                $(self.$field.write(w);)*
+            }
+
+            fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+                Ok($name { $($field: Field::read(r)?),* })
+            }
+        }
+    )*};
+}
+
+/// Implements [`Field`] for enums, from the bytes of their variants and the order of their fields.
+macro_rules! enums {
+    ($($name:ident { $($tag:literal => $variant:ident $(($($item:ident),*))? $({ $($field:ident),* })?,)* })*) => {$(
+        impl Field for $name {
+            fn write(&self, w: &mut FrameWriter<'_>) {
+                match self {$(
+                    $name::$variant $(($($item),*))? $({ $($field),* })? => {
+                        w.u8($tag);
+                        $($($item.write(w);)*)?
+                        $($($field.write(w);)*)?
+                    }
+                )*}
+            }
+
+            fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+                Ok(match r.r.u8()? {
+                    $($tag => {
+                        $($(let $item = Field::read(r)?;)*)?
+                        $($(let $field = Field::read(r)?;)*)?
+                        $name::$variant $(($($item),*))? $({ $($field),* })?
+                    })*
+                    _ => return Err(WireError::Malformed),
+                })
+            }
+        }
+    )*};
+}
+
+pub(super) use {enums, structs};
+
+fields! { value, w, r;
+    bool: w.u8((*value).into()), r.flag()?;
+    u8: w.u8(*value), r.r.u8()?;
+    u32: w.varint((*value).into()), r.r.varint()?.try_into().map_err(|_| WireError::Malformed)?;
+    u64: w.varint(*value), r.r.varint()?;
+    Bytes: w.bytes(value), r.bytes()?;
+    String: w.slice(value.as_bytes()), r.r.text()?.to_owned();
+    Key: w.bytes(value.joined()), r.key()?;
+    NodeId: w.u64(value.0), NodeId(r.r.u64()?);
+    Incarnation: w.u64(value.0), Incarnation(r.r.u64()?);
+    Stamp: w.u64(value.0), Stamp(r.r.u64()?);
+    PartitionId: w.u16(value.0), PartitionId(r.u16()?);
+    Level: w.u8(value.to_byte()), Level::from_byte(r.r.u8()?)?;
+    Kind: w.u8(value.letter()), Kind::of_letter(r.r.u8()?)?;
+    Clock: w.core(|w| write_clock(w, value)), read_clock(&mut r.r)?;
+    Seen: w.core(|w| write_seen(w, value)), r.seen()?;
+    Reason: write_reason(w, value), read_reason(r)?;
+    Failure: write_failure(w, value), read_failure(r)?;
+    Sibling: w.bytes(&encode_sibling(value)), decode_sibling(&r.bytes()?)?;
+    // A put ends with optional fields, so it needs a length.
+    Put: w.nested(|w| write_put(w, value)), r.nested(read_put)?;
+}
+
+structs! { Dot { incarnation, n } }
+
+/// Encodes a sibling as a record that has nothing else, with a summary in place of a large collection.
+fn encode_sibling(sibling: &Sibling) -> Bytes {
+    let record = Record::with_only(sibling.clone());
+    if record.large_collections().next().is_some() {
+        encode_record(&record.summarized())
+    } else {
+        encode_record(&record)
+    }
+}
+
+fn decode_sibling(encoded: &Bytes) -> Result<Sibling, WireError> {
+    match decode_record(encoded)?.siblings() {
+        [one] => Ok(one.clone()),
+        _ => Err(WireError::Malformed),
+    }
+}
+
+impl Field for () {
+    fn write(&self, _: &mut FrameWriter<'_>) {}
+
+    fn read(_: &mut Source<'_>) -> Result<Self, WireError> {
+        Ok(())
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.is_some().write(w);
+        self.iter().for_each(|value| value.write(w));
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        r.flag()?.then(|| T::read(r)).transpose()
+    }
+}
+
+impl<T: Field, E: Field> Field for Result<T, E> {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.is_err().write(w);
+        match self {
+            Ok(value) => value.write(w),
+            Err(error) => error.write(w),
+        }
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        Ok(if r.flag()? { Err(E::read(r)?) } else { Ok(T::read(r)?) })
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        w.varint(self.len() as u64);
+        self.iter().for_each(|item| item.write(w));
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        read_list(r, T::read)
+    }
+}
+
+/// Reads a count and so many items. Allocates little before the items are there.
+pub(super) fn read_list<T>(
+    r: &mut Source<'_>,
+    mut read: impl FnMut(&mut Source<'_>) -> Result<T, WireError>,
+) -> Result<Vec<T>, WireError> {
+    let count = r.r.count_of(1)?;
+    let mut items = Vec::with_capacity(count.min(8));
+    for _ in 0..count {
+        items.push(read(r)?);
+    }
+    Ok(items)
+}
+
+impl<T: Field> Field for Box<T> {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        (**self).write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        T::read(r).map(Box::new)
+    }
+}
+
+impl<T: Field> Field for Arc<T> {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        (**self).write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        T::read(r).map(Arc::new)
+    }
+}
+
+impl<A: Field, B: Field> Field for (A, B) {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.0.write(w);
+        self.1.write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        Ok((A::read(r)?, B::read(r)?))
+    }
+}
+
+impl<A: Field, B: Field, C: Field> Field for (A, B, C) {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.0.write(w);
+        self.1.write(w);
+        self.2.write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Self, WireError> {
+        Ok((A::read(r)?, B::read(r)?, C::read(r)?))
+    }
+}

@@ -1,0 +1,78 @@
+//! Encodes and decodes the messages of rounds. Byte tables: `docs/format/wire.md#rounds`.
+
+mod reply;
+
+use super::field::{Field, enums, structs};
+use super::source::Source;
+use crate::frame::WireError;
+use crate::outgoing::FrameWriter;
+use crate::transact::{
+    Change, Claim, Command, Commit, End, Grant, Granted, Insist, Latest, Lock, Ran, Read, Recover, Refused,
+    Run, Taken, Transact, Wanted, Watched,
+};
+use gramme_core::limits::DATABASES;
+use gramme_core::locks::{Address, Owner};
+use gramme_core::terms::Term;
+
+structs! {
+    Address { node, shard }
+    Owner { age, executor, round, attempt }
+    Term { number, node, layout }
+    Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain }
+    Watched { key, has_value, tag }
+    Ran { replies, end, steps }
+    Taken { key, kind, elements }
+    Claim { id, ticket, taken }
+    Lock { owner, exclusive, insist, r, w, bytes_max, keys }
+    Wanted { key, read, base }
+    Granted { owner, clock, now_ms, batch, is_too_large, grants }
+    Grant { read, value, changes, tag, clock, refusal }
+    Commit { owner, stamp, now_ms, changes, again, is_last, batch, ended_below }
+    Change { put, primary, is_kept }
+    Recover { terms, lost, waits_for_lost }
+}
+
+enums! {
+    Transact {
+        1 => Run { id, queue, run },
+        2 => Claim { round, claims },
+        3 => Claimed { round, tickets },
+        4 => Ran { id, ticket, result },
+        5 => Lock(lock),
+        6 => Granted(granted),
+        7 => Blocked { owner, keys },
+        8 => Moved { owner, keys, to },
+        9 => Wound { owner },
+        10 => Inquire { owner },
+        11 => Release { owner },
+        12 => Commit(commit),
+        13 => Committed { owner, results },
+        14 => Recover(recover),
+        15 => Recovered { clock, terms },
+        16 => Busy { ms },
+    }
+    End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsListing(position, pattern), }
+    Insist { 0 => No, 1 => IfFit, 2 => Always, }
+    Read { 0 => Nothing, 1 => Presence, 2 => Value, }
+    Refused { 0 => All, 1 => Growth, 2 => Additions, }
+    Latest { 0 => Nothing, 1 => Write(dot), 2 => Unknown, }
+}
+
+impl Field for Command {
+    fn write(&self, w: &mut FrameWriter<'_>) {
+        self.database.write(w);
+        self.words.write(w);
+        self.script.write(w);
+        self.declared_only.write(w);
+        self.may_publish.write(w);
+        self.listings.write(w);
+    }
+
+    fn read(r: &mut Source<'_>) -> Result<Command, WireError> {
+        let (database, words, script) = Field::read(r)?;
+        let (declared_only, may_publish, listings) = Field::read(r)?;
+        let command = Command { database, words, script, declared_only, may_publish, listings };
+        let is_sound = usize::from(command.database) < DATABASES && !command.words.is_empty();
+        if is_sound { Ok(command) } else { Err(WireError::Malformed) }
+    }
+}

@@ -1,0 +1,168 @@
+//! The commands that a door hands to an executor at once, and their replies.
+
+use crate::resp::Reply;
+use bytes::Bytes;
+use gramme_core::Key;
+use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
+use gramme_core::collection::Kind;
+use gramme_core::limits::DRAFT_BYTES_MAX;
+
+/// A command, a MULTI block, or neighbours in a pipeline.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Run {
+    pub commands: Vec<Command>,
+    /// Whether the commands are all or nothing. Otherwise each succeeds or fails for itself.
+    pub is_multi: bool,
+    pub watched: Vec<Watched>,
+    /// R and W; `None` leaves them to the bucket.
+    pub r: Option<Level>,
+    pub w: Option<Level>,
+    /// The seed of the commands' random choices. The door draws it.
+    pub seed: u64,
+    /// How many bytes the replies may have, and the writes.
+    pub buffer_bytes_max: u64,
+    /// The size of the replies that the transaction has from other commands.
+    pub replied_bytes: u64,
+    /// Whether the client waits for what the only command takes, so that the door must guard it.
+    pub is_blocking: bool,
+    /// Whether the client wants to know the steps.
+    pub explain: bool,
+}
+
+/// A command whose permissions the door has checked.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Command {
+    /// Below [`gramme_core::limits::DATABASES`].
+    pub database: u8,
+    /// At least one.
+    pub words: Vec<Bytes>,
+    /// The text of the script that EVALSHA names. Without it, the executor must know the script by its name.
+    pub script: Option<Bytes>,
+    /// Whether a script may use only the keys that it declares.
+    pub declared_only: bool,
+    /// Whether a script may publish on any channel. Otherwise it may on none.
+    pub may_publish: bool,
+    /// The replies of KEYS for a script, by pattern.
+    pub listings: Vec<(Bytes, Reply)>,
+}
+
+/// What a client saw of a key that it watches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Watched {
+    pub key: Key,
+    pub has_value: bool,
+    /// The tag of the record; `None` if it has no siblings.
+    pub tag: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Ran {
+    /// One for each command that has run, in order.
+    pub replies: Vec<Reply>,
+    pub end: End,
+    /// The steps of the round, if the client wants them.
+    pub steps: Vec<String>,
+}
+
+/// Why no further command has run. Unless all did, the door may send the rest again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum End {
+    Complete,
+    /// A watched key has changed.
+    Aborted,
+    /// The rest of a pipeline needs another round.
+    Paused,
+    /// The executor lacks the text of a script.
+    NeedsScripts,
+    /// The script at this position needs the reply of KEYS for a pattern.
+    NeedsListing(u32, Bytes),
+}
+
+/// Elements that leave a collection for a client that has waited for them, each with its name and its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Taken {
+    pub key: Key,
+    pub kind: Kind,
+    pub elements: Vec<(Bytes, Bytes)>,
+}
+
+impl Run {
+    pub fn pipeline(commands: Vec<Command>) -> Run {
+        Run {
+            commands,
+            is_multi: false,
+            watched: Vec::new(),
+            r: None,
+            w: None,
+            seed: 0,
+            buffer_bytes_max: DRAFT_BYTES_MAX as u64,
+            replied_bytes: 0,
+            is_blocking: false,
+            explain: false,
+        }
+    }
+
+    pub fn multi(commands: Vec<Command>, watched: Vec<Watched>) -> Run {
+        Run { is_multi: true, watched, ..Run::pipeline(commands) }
+    }
+
+    /// Returns how many words the commands have, and how many bytes.
+    pub fn size(&self) -> (usize, usize) {
+        let words = self.commands.iter().flat_map(|command| &command.words);
+        words.fold((0, 0), |(count, bytes), word| (count + 1, bytes + word.len()))
+    }
+}
+
+impl Command {
+    pub fn new(database: u8, words: Vec<Bytes>) -> Command {
+        Command {
+            database,
+            words,
+            script: None,
+            declared_only: false,
+            may_publish: true,
+            listings: Vec::new(),
+        }
+    }
+
+    pub fn bucket(&self) -> &'static str {
+        BUCKETS_OF_DATABASES[usize::from(self.database)]
+    }
+}
+
+impl Ran {
+    pub fn new(replies: Vec<Reply>, end: End) -> Ran {
+        Ran { replies, end, steps: Vec::new() }
+    }
+
+    pub fn is_aborted(&self) -> bool {
+        self.end == End::Aborted
+    }
+}
+
+impl Watched {
+    /// Returns whether somebody has written the key since it was seen, or its value has expired.
+    pub fn differs_from(&self, now: &Watched) -> bool {
+        // Homes remove a tombstone after a while. This does not count as a change.
+        let is_forgotten = !self.has_value && now.tag.is_none();
+        self != now && !is_forgotten
+    }
+
+    /// Returns this as one item of an executor's reply to WATCH.
+    pub fn to_reply(&self) -> Reply {
+        let tag = self.tag.map_or(Reply::Null, |tag| Reply::Integer(tag as i64));
+        Reply::Array(vec![Reply::Boolean(self.has_value), tag])
+    }
+
+    /// Reads an executor's reply to WATCH of these keys. Returns `None` if the reply is an error.
+    pub fn from_reply(keys: &[Key], reply: &Reply) -> Option<Vec<Watched>> {
+        let Reply::Array(items) = reply else { return None };
+        let one = |(key, item): (&Key, &Reply)| {
+            let Reply::Array(pair) = item else { return None };
+            let [Reply::Boolean(has_value), tag] = &pair[..] else { return None };
+            let tag = if let Reply::Integer(tag) = tag { Some(*tag as u64) } else { None };
+            Some(Watched { key: key.clone(), has_value: *has_value, tag })
+        };
+        keys.iter().zip(items).map(one).collect::<Option<Vec<_>>>().filter(|all| all.len() == keys.len())
+    }
+}
