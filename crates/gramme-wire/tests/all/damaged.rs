@@ -1,14 +1,15 @@
 //! Damaged bytes: the readers of frames, messages, handshakes and Redis commands refuse them, or read something that can
 //! be written and read again.
 
-use crate::common::{framed, one_of_each, one_of_each_op};
+use crate::common::{framed, one_of_each, one_of_each_for_rounds, one_of_each_op};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::checksum32;
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use gramme_damage::Samples;
+use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::hello::{Dialer, HELLO_BYTES_MAX, Hello, accept};
 use gramme_wire::resp::{Parser, ProtocolError};
-use gramme_wire::{FrameReader, Kind, peer};
+use gramme_wire::{FrameReader, Kind, Message, peer};
 use std::collections::BTreeSet;
 
 const SECRET: [u8; 16] = *b"sixteen secrets!";
@@ -51,6 +52,19 @@ fn damaged_messages_and_their_frames() {
         }
         assert!(reader.missing(&buf) <= gramme_core::limits::FRAME_BYTES_MAX);
         is_read
+    });
+}
+
+#[test]
+fn damaged_messages_of_rounds() {
+    let body = |message: &Message| framed(message)[HEADER_BYTES..].to_vec();
+    let valid: Vec<Vec<u8>> = one_of_each_for_rounds().iter().map(|(_, message)| body(message)).collect();
+    samples(&valid).damage(|input| {
+        let Ok(message) = peer::decode(Bytes::copy_from_slice(input)) else { return false };
+        // Compares bytes, since a reply may hold a NaN.
+        let written = body(&message);
+        assert_eq!(peer::decode(written.clone().into()).as_ref().map(body), Ok(written));
+        true
     });
 }
 

@@ -10,3 +10,4 @@ mod messages;
 mod operations;
 mod pubsub;
 mod resp;
+mod rounds;

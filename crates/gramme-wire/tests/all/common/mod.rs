@@ -4,10 +4,12 @@
 mod any;
 mod each;
 mod golden;
+mod rounds;
 
 pub(crate) use any::message;
 pub(crate) use each::{one_of_each, one_of_each_op};
 pub(crate) use golden::{golden, golden_names};
+pub(crate) use rounds::{commit, one_of_each_for_rounds, ran};
 
 use bytes::BytesMut;
 use gramme_wire::Message;

@@ -1,0 +1,96 @@
+//! The messages by which nodes run Redis commands in rounds.
+
+use crate::common::{commit, framed, golden, one_of_each_for_rounds, ran};
+use bytes::{Buf, Bytes};
+use gramme_core::limits::DATABASES;
+use gramme_wire::frame::HEADER_BYTES;
+use gramme_wire::hello::{COMMANDS, FEATURES};
+use gramme_wire::resp::{Reply, RequestResult};
+use gramme_wire::transact::{Command, Run, Transact};
+use gramme_wire::{Body, Message, Op, Outgoing, PeerRequest, WireError, peer};
+use std::io::IoSlice;
+use std::sync::Arc;
+
+fn body(message: &Message) -> Bytes {
+    framed(message).freeze().slice(HEADER_BYTES..)
+}
+
+#[test]
+fn every_message_of_rounds_keeps_its_bytes() {
+    let messages = one_of_each_for_rounds();
+    let current: Vec<_> = messages.iter().map(|(name, m)| (name.clone(), framed(m).to_vec())).collect();
+    for ((name, bytes), (_, message)) in golden("rounds.txt", &current).into_iter().zip(&messages) {
+        assert_eq!(peer::decode(bytes.slice(HEADER_BYTES..)).as_ref(), Ok(message), "{name}");
+    }
+}
+
+#[test]
+fn requests_of_rounds_go_only_to_peers_with_the_feature() {
+    assert_eq!(FEATURES & COMMANDS, 64);
+    for (name, message) in one_of_each_for_rounds() {
+        let expected = if matches!(message.body, Body::Request(_)) { COMMANDS } else { 0 };
+        assert_eq!(message.body.wants(), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_truncated_message_of_rounds_is_refused() {
+    // ReadPrimary ends with optional fields, so some of its prefixes are valid.
+    for (name, message) in one_of_each_for_rounds().iter().filter(|(name, _)| name != "read_primary") {
+        let body = body(message);
+        for length in 0..body.len() {
+            assert!(peer::decode(body.slice(..length)).is_err(), "{length} bytes of {name}");
+        }
+    }
+}
+
+#[test]
+fn a_transact_message_may_have_further_fields_at_its_end() {
+    for (name, message) in one_of_each_for_rounds() {
+        if let Body::Request(PeerRequest::Transact { .. }) = message.body {
+            let longer = [&body(&message)[..], b"of a newer release"].concat();
+            assert_eq!(peer::decode(longer.into()), Ok(message), "{name}");
+        }
+    }
+}
+
+/// The length in front of each put must count the bytes that are not copied into the buffer.
+#[test]
+fn a_commit_sends_large_values_without_copying_them() {
+    let large = Bytes::from(vec![1; 1 << 20]);
+    let message =
+        commit([Op::Set(large.clone()), Op::add(1), Op::Set(large.clone()), Op::Set("small".into())]);
+    let mut out = Outgoing::new();
+    peer::queue(&message, &mut out).unwrap();
+    let mut chunks = [IoSlice::new(b""); 8];
+    assert_eq!(out.chunks_vectored(&mut chunks), 5);
+    assert_eq!([chunks[1].as_ptr(), chunks[3].as_ptr()], [large.as_ptr(); 2]);
+
+    let stream = out.copy_to_bytes(out.remaining());
+    assert!(stream == framed(&message));
+    assert!(peer::decode(stream.slice(HEADER_BYTES..)) == Ok(message));
+}
+
+#[test]
+fn a_reply_travels_without_its_label_for_metrics() {
+    let sent = vec![Reply::Counted(RequestResult::NotFound, Reply::Null.into()), Reply::Simple("none")];
+    assert_eq!(peer::decode(body(&ran(sent))), Ok(ran(vec![Reply::Null, Reply::Status("none".into())])));
+}
+
+#[test]
+fn a_reply_has_at_most_128_levels() {
+    let nested = |levels| ran(vec![(1..levels).fold(Reply::Ok, |inner, _| Reply::Array(vec![inner]))]);
+    assert_eq!(peer::decode(body(&nested(128))), Ok(nested(128)));
+    assert_eq!(peer::decode(body(&nested(129))), Err(WireError::Malformed));
+}
+
+/// An executor indexes by both without a check.
+#[test]
+fn a_command_needs_a_name_and_a_database_that_exists() {
+    for command in [Command::new(0, Vec::new()), Command::new(DATABASES as u8, vec!["GET".into()])] {
+        let run = Transact::Run { id: 1, queue: None, run: Arc::new(Run::pipeline(vec![command])) };
+        let request = PeerRequest::Transact { shard: 0, message: Box::new(run) };
+        let message = Message { body: request.into(), ..ran(Vec::new()) };
+        assert_eq!(peer::decode(body(&message)), Err(WireError::Malformed));
+    }
+}
