@@ -275,3 +275,6 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         Some(Taken { key, kind: edits.kind, elements: gone.collect::<Option<_>>()? })
     }
 }
+
+#[cfg(test)]
+mod tests;
