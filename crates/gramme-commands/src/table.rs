@@ -1,5 +1,5 @@
-//! The table of all commands: how each is checked and run, how COMMAND describes it, how it behaves in a cluster, and
-//! what docs/redis.md says of it. A new command needs a row in `table/rows.rs` and a function.
+//! The table of all commands: how each is checked and run, how COMMAND describes it, and what docs/redis.md says of it. A new
+//! command needs a row in `table/rows.rs` and a function.
 
 #[cfg(test)]
 mod manual;
@@ -26,8 +26,6 @@ pub struct Entry {
     group: &'static str,
     since: &'static str,
     summary: &'static str,
-    /// How far the answer can be relied on while several nodes work on one key, or cannot reach each other.
-    meaning: Meaning,
     /// The differences from Redis; may be empty.
     differs: &'static str,
     pub run: Run,
@@ -43,19 +41,6 @@ pub enum Needs {
     All(Right),
     /// It depends on the arguments: the door looks at them.
     Arguments,
-}
-
-/// How far an answer can be relied on in a cluster.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Meaning {
-    /// As many nodes have answered as R and W say.
-    Exact,
-    /// The first home of the key that can be reached runs these commands, one after the other.
-    OneHome,
-    /// Other nodes may change keys in the middle of the command, or the answer is an estimate.
-    BestEffort,
-    /// The command concerns only this node or this connection.
-    ThisNode,
 }
 
 /// Checks the arguments of a command that are no keys. The error is the reply for the client.
@@ -183,23 +168,9 @@ impl Entry {
         let pair = |name: &str, value: &str| (Reply::Text(name.into()), Reply::Text(value.into()));
         let mut docs =
             vec![pair("summary", self.summary), pair("since", self.since), pair("group", self.group)];
-        if self.meaning == Meaning::BestEffort {
-            docs.push(pair("across_nodes", self.meaning.text()));
-        }
         if !self.differs.is_empty() {
             docs.push(pair("differs", self.differs));
         }
         (Reply::Text(self.name.into()), Reply::Map(docs))
-    }
-}
-
-impl Meaning {
-    fn text(self) -> &'static str {
-        match self {
-            Meaning::Exact => "exact",
-            Meaning::OneHome => "one home",
-            Meaning::BestEffort => "best effort",
-            Meaning::ThisNode => "this node",
-        }
     }
 }

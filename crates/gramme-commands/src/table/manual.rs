@@ -9,14 +9,12 @@ const MANUAL: &str = include_str!("../../../../docs/redis.md");
 
 /// Returns the table of commands. If commands that follow each other have the same texts, they share a line.
 fn commands() -> String {
-    let mut text = "| command | across nodes | differences from Redis 7.2 |\n|---|---|---|\n".to_owned();
-    let alike = |a: &Entry, b: &Entry| {
-        (a.meaning, a.differs, a.group == "gramme") == (b.meaning, b.differs, b.group == "gramme")
-    };
+    let mut text = "| command | differences from Redis 7.2 |\n|---|---|\n".to_owned();
+    let alike = |a: &Entry, b: &Entry| (a.differs, a.group == "gramme") == (b.differs, b.group == "gramme");
     for line in ROWS.chunk_by(alike) {
         let names: Vec<String> = line.iter().map(|entry| entry.name.to_ascii_uppercase()).collect();
         let differs = if line[0].differs.is_empty() { "" } else { &format!("{} ", line[0].differs) };
-        writeln!(text, "| {} | {} | {differs}|", names.join(", "), line[0].meaning.text()).unwrap();
+        writeln!(text, "| {} | {differs}|", names.join(", ")).unwrap();
     }
     text
 }

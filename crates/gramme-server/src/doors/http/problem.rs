@@ -160,7 +160,8 @@ impl From<Failure> for Problem {
             Reason::Invalid(_) | Reason::WrongType | Reason::NoSum(_) => StatusCode::BAD_REQUEST,
             Reason::OutOfMemory(_) => StatusCode::INSUFFICIENT_STORAGE,
             Reason::Damaged => StatusCode::INTERNAL_SERVER_ERROR,
-            Reason::Locked | Reason::Unavailable
+            Reason::Locked
+            | Reason::Unavailable
             | Reason::Stale
             | Reason::Overloaded
             | Reason::Frozen
