@@ -265,3 +265,24 @@ fn each_part_of_a_transaction_sees_what_the_watched_key_holds() {
         ],
     );
 }
+
+/// The empty part before DBSIZE once used up the WATCH, and updates were lost.
+#[test]
+fn watch_protects_a_write_behind_a_command_that_divides_the_transaction() {
+    let cluster = Cluster::start(&THREE);
+    until(|| Redis::connect(cluster.resp(0)).ask("SET count 0") == "+OK").expect("the nodes have met");
+    let count_ten = |node| {
+        let mut redis = Redis::connect(cluster.resp(node));
+        let mut counted = 0;
+        while counted < 10 {
+            let (watch, seen) = (redis.ask("WATCH count"), redis.ask("GET count"));
+            let (true, Ok(seen)) = (watch == "+OK", seen.parse::<u32>()) else { continue };
+            for command in ["MULTI", "DBSIZE", &format!("SET count {}", seen + 1)] {
+                redis.ask(command);
+            }
+            counted += usize::from(redis.ask("EXEC").ends_with("+OK]"));
+        }
+    };
+    std::thread::scope(|scope| (0..3).for_each(|node| _ = scope.spawn(move || count_ten(node))));
+    assert_eq!(Redis::connect(cluster.resp(0)).ask("GET count"), "30");
+}

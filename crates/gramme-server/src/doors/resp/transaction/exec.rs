@@ -36,7 +36,7 @@ pub(super) async fn run(
 struct Exec<'e> {
     session: &'e mut Session,
     shard: &'e ShardHandle,
-    /// The keys that the first run must find unchanged.
+    /// The keys that each run must find unchanged, until the transaction has had an effect.
     watched: Vec<Watched>,
     pending: Vec<Pending<'e>>,
     replies: Vec<Reply>,
@@ -117,12 +117,12 @@ impl<'e> Exec<'e> {
 
     /// Returns `None` if a watched key has changed.
     async fn run_round(&mut self, commands: Vec<Command>) -> Result<Option<Vec<Reply>>, Box<Failure>> {
-        if commands.is_empty() && self.watched.is_empty() {
+        if commands.is_empty() && (self.watched.is_empty() || self.has_written) {
             return Ok(Some(Vec::new()));
         }
         let (shard, scope) = (self.shard, self.session.scope);
         let replied_bytes = (self.replied - commands.len() * RESERVED_BYTES) as u64;
-        let watched = std::mem::take(&mut self.watched);
+        let watched = if self.has_written { Vec::new() } else { self.watched.clone() };
         let run = Run { is_multi: true, watched, replied_bytes, ..rounds::pipeline(shard, scope, commands) };
         let ran = rounds::run(shard, scope, run, None).await?;
         Ok((!ran.is_aborted()).then_some(ran.replies))
@@ -130,7 +130,11 @@ impl<'e> Exec<'e> {
 
     async fn run_here(&mut self, dispatched: Dispatched, args: &[Bytes]) {
         let writes = table::find(&args[0]).is_some_and(Entry::writes);
-        self.has_written |= writes && !matches!(dispatched, Dispatched::Answered(_));
+        self.has_written |= match &dispatched {
+            Dispatched::Data(command) => writes || command.publishes(),
+            Dispatched::Session(_) => writes,
+            Dispatched::Answered(_) => false,
+        };
         let reply = match dispatched {
             Dispatched::Data(command) => command.run(self.shard).await,
             Dispatched::Session(entry) => self.session.execute(self.shard, entry, args).await,
