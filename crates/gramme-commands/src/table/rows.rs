@@ -27,7 +27,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("memory", -2, READ, (SECOND, READS), ("server", "4.0.0", "Estimates the bytes that a key takes."),
         "USAGE, as one node stores the key.", Keys(generic::memory)),
     row("mget", -2, READ_FAST, (ALL, READS), ("string", "1.0.0", "Returns the string values of one or more keys."),
-        "The values together may have 64 MiB. With more than 8,192 arguments it runs in several atomic parts.", Keys(strings::mget)),
+        "The values together may have 64 MiB. With more than 65,536 arguments it runs in several atomic parts.", Keys(strings::mget)),
 
     row("set", -3, WRITE, (ONE, Needs::Arguments), ("string", "1.0.0", "Sets the string value of a key, ignoring its type."), "", Keys(strings::set)),
     row("setex", 4, WRITE, (ONE, WRITES), ("string", "2.0.0", "Sets the string value and the time to live of a key."), "", Keys(strings::setex)),
@@ -284,7 +284,7 @@ const fn row(
 }
 
 const READ: &[&str] = &["readonly"];
-const IN_PARTS: &str = "With more than 8,192 arguments it runs in several atomic parts.";
+const IN_PARTS: &str = "With more than 65,536 arguments it runs in several atomic parts.";
 const WAITS: &str = "Waiting clients are served in order only within a node; see Queues.";
 const SORTS: &str = "ALPHA sorts by bytes, whatever the language.";
 const SCANS: &str = "Any node can go on from a cursor; see Scans of collections.";

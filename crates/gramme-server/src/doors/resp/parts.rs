@@ -13,7 +13,8 @@ use gramme_wire::resp::Reply;
 /// Returns whether a command runs in parts. This is possible only if the command has the same result when it runs on
 /// some of its keys first and then on the others.
 pub(super) fn has_parts(entry: &Entry, args: &[Bytes]) -> bool {
-    args.len() > PART_ARGS && matches!(entry.name, "del" | "unlink" | "exists" | "touch" | "mget" | "mset")
+    args.len() > WHOLE_ARGS_MAX
+        && matches!(entry.name, "del" | "unlink" | "exists" | "touch" | "mget" | "mset")
 }
 
 /// Runs a command in parts, up to the first part that fails.
@@ -72,5 +73,7 @@ fn too_large(bytes_max: usize) -> Reply {
     ))
 }
 
+/// A command with more arguments is not atomic.
+const WHOLE_ARGS_MAX: usize = 64 << 10;
 /// How many arguments a part has. The number is even, since MSET has its arguments in pairs.
 const PART_ARGS: usize = 8 << 10;
