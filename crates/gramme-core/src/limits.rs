@@ -184,7 +184,7 @@ pub const VISIT_BYTES: usize = 256;
 /// Bytes and elements that one Redis command or transaction may write.
 pub const DRAFT_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX;
 pub const DRAFT_ELEMENTS_MAX: usize = 4 * COLLECTION_ELEMENTS_MAX;
-/// Processor time of one run of a script, in milliseconds.
+/// Processor time of one run of a script, in milliseconds, unless `server.script_ms` allows less.
 pub const SCRIPT_MS: u64 = 5000;
 /// The same in a cluster that has nodes without rounds. There the script's shard serves nobody else meanwhile.
 pub const LEGACY_SCRIPT_MS: u64 = 20;

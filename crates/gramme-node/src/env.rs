@@ -257,6 +257,11 @@ impl Env {
         self.runtime.script_meter()
     }
 
+    /// See [`Runtime::script_ms`].
+    pub fn script_ms(&self) -> u64 {
+        self.runtime.script_ms()
+    }
+
     /// See [`Runtime::publish`].
     pub fn publish(&self, channel: &Bytes, message: &Bytes) {
         self.runtime.publish(channel, message);
@@ -343,6 +348,11 @@ pub trait Runtime: 'static {
     /// How the time of scripts is measured.
     fn script_meter(&self) -> Meter {
         count_checks
+    }
+
+    /// The time after which a script is aborted, in milliseconds.
+    fn script_ms(&self) -> u64 {
+        gramme_core::limits::SCRIPT_MS
     }
 
     /// Sends a script's message to the subscribers of a channel at all nodes.

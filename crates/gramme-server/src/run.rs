@@ -233,8 +233,9 @@ impl Server {
             ..Upkeep::default()
         };
         let hint_bytes_max = (u64::from(settings.hints_mb) << 20) / settings.shards as u64;
-        let opened =
-            server.open_shards(&service, start, cache_bytes, hint_bytes_max, upkeep).and_then(|()| {
+        let opened = server
+            .open_shards(&service, start, cache_bytes, hint_bytes_max, settings.script_ms.into(), upkeep)
+            .and_then(|()| {
                 drop(opening);
                 server.open_doors(service, sockets)
             });
@@ -321,13 +322,14 @@ impl Server {
         start: Duration,
         cache_bytes: usize,
         hint_bytes_max: u64,
+        script_ms: u64,
         upkeep: Upkeep,
     ) -> Result<(), RunError> {
         let mut waiting = Vec::new();
         for index in 0..self.shards.count() {
             let (opened, is_open) = oneshot::channel();
             let service = service.clone();
-            let plan = Plan { index, service, start, cache_bytes, hint_bytes_max, upkeep, opened };
+            let plan = Plan { index, service, start, cache_bytes, hint_bytes_max, script_ms, upkeep, opened };
             self.spawn(format!("gramme-shard-{index}"), move || shard::main(plan))?;
             waiting.push(is_open);
         }

@@ -61,6 +61,8 @@ pub struct Settings {
     pub shards: usize,
     /// How long the node still serves after it was asked to stop, while it says that it is not ready, in seconds.
     pub drain_seconds: u32,
+    /// The processor time after which a script is aborted, in milliseconds.
+    pub script_ms: u32,
     /// The token that clients must present; `None` lets everyone in.
     pub token: Option<Token>,
     /// The certificates for connections to peers; `None` means plain TCP.

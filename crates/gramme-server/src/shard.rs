@@ -41,6 +41,8 @@ pub(crate) struct Plan {
     pub(crate) cache_bytes: usize,
     /// The most bytes that this shard may keep in hints for other nodes.
     pub(crate) hint_bytes_max: u64,
+    /// The processor time after which a script is aborted, in milliseconds.
+    pub(crate) script_ms: u64,
     /// How often background work runs.
     pub(crate) upkeep: Upkeep,
     /// Gets a message once the shard is open, or with the reason why it is not.
@@ -64,7 +66,7 @@ pub(crate) fn main(plan: Plan) {
 }
 
 async fn live(plan: Plan) {
-    let Plan { index, service, start, cache_bytes, hint_bytes_max, upkeep, opened } = plan;
+    let Plan { index, service, start, cache_bytes, hint_bytes_max, script_ms, upkeep, opened } = plan;
     let shards = service.shards.clone();
     let metrics = Rc::new(ShardMetrics::new(&service.metrics, index));
     let inbox = Rc::new(Inbox::default());
@@ -85,6 +87,7 @@ async fn live(plan: Plan) {
         store,
         service.memory.clone(),
         metrics.clone(),
+        script_ms,
     );
     let (store, directory) = {
         let identity = service.cluster.identity.lock().await;

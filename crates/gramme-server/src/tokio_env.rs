@@ -38,6 +38,7 @@ pub(crate) struct TokioEnv {
     memory: Arc<MemoryGauge>,
     metrics: Rc<ShardMetrics>,
     random: Random,
+    script_ms: u64,
 }
 
 impl TokioEnv {
@@ -54,6 +55,7 @@ impl TokioEnv {
         store: Store,
         memory: Arc<MemoryGauge>,
         metrics: Rc<ShardMetrics>,
+        script_ms: u64,
     ) -> TokioEnv {
         TokioEnv {
             start,
@@ -67,6 +69,7 @@ impl TokioEnv {
             memory,
             metrics,
             random: Random::default(),
+            script_ms,
         }
     }
 }
@@ -131,6 +134,10 @@ impl Runtime for TokioEnv {
 
     fn script_meter(&self) -> Meter {
         script_timer::start
+    }
+
+    fn script_ms(&self) -> u64 {
+        self.script_ms
     }
 
     fn publish(&self, channel: &Bytes, message: &Bytes) {

@@ -102,9 +102,7 @@ impl Rules {
                 if draft.listings.len() < LISTS_MAX {
                     draft.interrupt(Interrupt::NeedsListing(pattern.clone()));
                 }
-                return Err(Abort::Unsupported(format!(
-                    "a script may call KEYS with {LISTS_MAX} patterns, and not between MULTI and EXEC"
-                )));
+                return Err(Abort::Unsupported(format!("a script may call KEYS with {LISTS_MAX} patterns")));
             }
         };
         let (Ok(pattern), bucket) = (Pattern::read(pattern), self.bucket) else {

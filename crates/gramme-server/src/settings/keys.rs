@@ -3,7 +3,7 @@
 use super::read;
 use super::{ClientFiles, ClientTls, EngineKind, LogFormat, Settings, TlsFiles, Token};
 use gramme_core::NodeId;
-use gramme_core::limits::{AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, SCRUB_MS};
+use gramme_core::limits::{AUDIT_MS, HINTS_MB, HINTS_MB_MAX, MEMBER_TEXT_BYTES_MAX, SCRIPT_MS, SCRUB_MS};
 use std::path::{Path, PathBuf};
 
 pub struct Key {
@@ -75,6 +75,7 @@ pub const KEYS: &[Key] = &[
     key("listen.advertise", Kind::Text, |d, v| put_reachable(&mut d.advertise, v)),
     key("server.shards", Kind::Number, |d, v| number(&mut d.shards, v, 0, SHARDS_MAX)),
     key("server.drain_seconds", Kind::Number, |d, v| number(&mut d.drain_seconds, v, 0, DRAIN_SECONDS_MAX)),
+    key("server.script_ms", Kind::Number, |d, v| number(&mut d.script_ms, v, 10, SCRIPT_MS as u32)),
     key("security.token", Kind::Text, |d, v| {
         let token = check_token(v)?;
         put(&mut d.token, Ok::<_, String>(token))
@@ -132,6 +133,7 @@ pub(super) struct Draft {
     cache_mb: Option<u32>,
     reserve_mb: Option<u32>,
     hints_mb: Option<u32>,
+    script_ms: Option<u32>,
     without_effect: Option<&'static str>,
     audit_seconds: Option<u32>,
     scrub_hours: Option<u32>,
@@ -172,6 +174,7 @@ impl Draft {
             cache_mb: None,
             reserve_mb: None,
             hints_mb: None,
+            script_ms: None,
             without_effect: None,
             audit_seconds: None,
             scrub_hours: None,
@@ -272,6 +275,7 @@ impl Draft {
             cache_mb: self.cache_mb,
             reserve_mb: self.reserve_mb.unwrap_or(RESERVE_MB),
             hints_mb: self.hints_mb.unwrap_or(HINTS_MB),
+            script_ms: self.script_ms.unwrap_or(SCRIPT_MS as u32),
             without_effect: self.without_effect,
             audit_seconds: self.audit_seconds.unwrap_or((AUDIT_MS / 1000) as u32),
             scrub_hours: self.scrub_hours.unwrap_or((SCRUB_MS / MS_PER_HOUR) as u32),

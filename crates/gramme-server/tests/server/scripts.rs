@@ -2,7 +2,7 @@
 
 mod bounds;
 
-use crate::cluster::{Cluster, ONE, until};
+use crate::cluster::{Cluster, ONE, Shape, until};
 use crate::users::add;
 use crate::wire::{Redis, is_frozen};
 
@@ -23,7 +23,7 @@ const LIMIT: &str =
 
 #[test]
 fn scripts_run_as_one_command() {
-    let cluster = Cluster::start(&ONE);
+    let cluster = Cluster::start(&Shape { flags: vec![("server.script_ms", "200".into())], ..ONE });
     let mut redis = Redis::connect(cluster.resp(0));
     let mut eval = |script: &str, args: &[&str]| say(&mut redis, &[&["EVAL", script], args].concat());
     assert_eq!(eval("return {1, 'a', false, {ok='FINE'}, 3.9, nil, 7}", &["0"]), "[:1 a (nil) +FINE :3]");
@@ -41,8 +41,8 @@ fn scripts_run_as_one_command() {
     let clear = "for _, key in ipairs(redis.call('keys', ARGV[1])) do redis.call('del', key) end return redis.call('keys', '*')";
     assert_eq!(eval(clear, &["0", "page:*"]).matches("page").count(), 0);
     for (script, why) in [
-        ("redis.call('set', 'late', 1) while true do pcall(error) end", "took more than 20 ms"),
-        ("while true do xpcall(error, function() while true do end end) end", "took more than 20 ms"),
+        ("redis.call('set', 'late', 1) while true do pcall(error) end", "took more than 200 ms"),
+        ("while true do xpcall(error, function() while true do end end) end", "took more than 200 ms"),
         ("local s = 'x' while true do s = s .. s end", "changed nothing"),
         ("return string.find(string.rep('a', 30), string.rep('a?', 30) .. 'b')", "plain text only"),
         ("return redis.call('incr', 'text')", "value is not an integer"),
@@ -77,7 +77,7 @@ fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
     for (rest, name) in [
         ("return cjson.decode(job)", "cjson"),
         ("return pcall(string.match, job, '.')", "string.match"),
-        ("return redis.pcall('publish', 'done', job)", "PUBLISH"),
+        ("return redis.pcall('spublish', 'done', job)", "SPUBLISH"),
         ("return pcall(redis.call, 'pfadd', 'seen', job)", "PFADD"),
         ("return redis.pcall('xinfo', 'groups', 'stream')", "XINFO GROUPS"),
         ("return redis.pcall('copy', 'a', 'b', 'db', 1)", "option DB"),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gramme_commands::round::{Conditions, Executed, Outside, Program, execute};
 use gramme_commands::script;
 use gramme_core::Key;
-use gramme_core::limits::{COMMAND_VISITS_MAX, SCAN_TURN_US, SCRIPT_MS, SHARD_SCRIPT_MS, SHARD_VISITS_MAX};
+use gramme_core::limits::{COMMAND_VISITS_MAX, SCAN_TURN_US, SHARD_SCRIPT_MS, SHARD_VISITS_MAX};
 use gramme_wire::Failure;
 use gramme_wire::transact::{Grant, Read};
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ impl Round {
         }
         let are_limits_final = self.place != Place::Shard;
         let (time_ms, visits_max) = if are_limits_final {
-            (SCRIPT_MS, COMMAND_VISITS_MAX)
+            (self.node.0.env.script_ms(), COMMAND_VISITS_MAX)
         } else {
             (SHARD_SCRIPT_MS, SHARD_VISITS_MAX)
         };
