@@ -2,7 +2,8 @@
 # Restarts a cluster of three nodes from another release into this one, node by node, back, and into this one again, while
 # programs write and read. Then it upgrades the formats of the cluster, which takes no additions to numbers before. It succeeds
 # if no request failed, each row is there in the end as it was stored last, and no node logged an error.
-# Needs curl.
+# If the other release has collections, Redis clients work too (scripts/redis-load.py). Whenever all nodes run this release,
+# `gramme chaos --redis` must find that they behave as one Redis. Needs curl and python3.
 #
 #   scripts/rolling.sh path/to/old/gramme
 #
@@ -28,6 +29,7 @@ load=()
 trap finish EXIT
 
 http() { echo "http://127.0.0.1:$((PORT + 10 * $1))"; }
+resp() { echo $((PORT + 10 * $1 + 1)); }
 pause() { read -rt "$1" <> <(:) || true; }
 
 start() { # node, program
@@ -88,6 +90,10 @@ touch "$work/failed"
 write 1 & load+=($!)
 write 2 & load+=($!)
 read_back & load+=($!)
+if ! "$NEW" cluster upgrade --json | grep '"level": *[01]\b' >/dev/null; then
+  { "$(dirname "$0")/redis-load.py" "$work/stop" "$(resp 0)" "$(resp 1)" "$(resp 2)" || echo "the Redis clients failed" >&2; } 2>>"$work/failed" &
+  load+=($!)
+fi
 
 add() { curl -s -X POST "$(http "$1")/v1/kv/default/visits?add=1"; }
 
@@ -99,6 +105,11 @@ for program in "$NEW" "$OLD" "$NEW"; do
     wait_until_healthy
     echo "n$node runs $program, $(wc -l <"$work/failed") failures so far"
   done
+  if [ "$program" = "$NEW" ] && [ ${#load[@]} = 4 ]; then
+    pause 3 # until gossip has told every node what the others can do
+    "$NEW" chaos --redis "127.0.0.1:$(resp 0),127.0.0.1:$(resp 1),127.0.0.1:$(resp 2)" --round-secs 5 ||
+      echo "the upgraded cluster does not behave as one Redis" >>"$work/failed"
+  fi
 done
 
 if "$NEW" cluster upgrade --json | grep '"level": *[01]\b' >/dev/null; then
