@@ -10,6 +10,7 @@ mod buckets;
 mod cluster;
 mod databases;
 mod exact;
+mod guarantees;
 mod http;
 mod join;
 mod large_collections;
