@@ -3,6 +3,7 @@
 
 use super::{Member, State, is_filling, memory};
 use crate::figures::{bytes, counted, span};
+use gramme_core::gossip::level::NUMBERS_FROM;
 use gramme_core::limits::CLOCKS_AGREE_MS;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -41,6 +42,7 @@ pub(super) fn of(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     let copies = cluster.copies;
     let mut found: Vec<Problem> = of_state(member, cluster).into_iter().collect();
     found.extend(member.told.as_ref().ok().and_then(certificate));
+    found.extend(prevents_rounds(member));
     // Skips the other problems of a member that does not serve, since they follow from that.
     if let (true, Ok(says)) = (member.state.serves(), member.told) {
         found.extend(memory::find(says));
@@ -55,6 +57,26 @@ pub(super) fn of(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
         found.extend(crowded_keys(says));
     }
     found
+}
+
+/// Finds what keeps the cluster from running Redis commands in rounds. Formats belong to the whole cluster, so they are reported
+/// for the asked node alone.
+fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
+    const EFFECT: &str =
+        "so Redis scripts, transactions and commands over several keys are not atomic at any node";
+    if member.described["without_rounds"] == true {
+        return Some(problem(
+            format!("it runs an earlier release, {EFFECT}"),
+            "upgrade it: see docs/upgrade.md",
+        ));
+    }
+    let level = member.told.as_ref().ok()?["node"]["level"].as_u64()?;
+    (member.described["self"] == true && level < NUMBERS_FROM.into()).then(|| {
+        problem(
+            format!("the cluster uses the formats of an earlier release, {EFFECT}"),
+            "run gramme cluster upgrade once all nodes have this release",
+        )
+    })
 }
 
 /// Finds a clock that differs too much from what most members' clocks say.
@@ -385,6 +407,19 @@ mod tests {
         assert_eq!(found(says(3, &["n1", "n2"]), &[]).as_deref(), Some(words));
         assert_eq!((found(says(0, &["n1"]), &[]), found(says(3, &[]), &[])), (None, None));
         assert_eq!(found(says(3, &["n1"]), &["n1"]), None, "it is about to leave, and has them soon");
+    }
+
+    #[test]
+    fn what_keeps_scripts_from_being_atomic_is_named() {
+        let found = |described: Json, level: u64| {
+            let told = Ok(json!({ "node": { "level": level } }));
+            what(prevents_rounds(&Member { name: "n", described: &described, told: &told, state: State::Up }))
+        };
+        assert!(
+            found(json!({ "without_rounds": true }), 2).unwrap().starts_with("it runs an earlier release")
+        );
+        assert!(found(json!({ "self": true }), 1).unwrap().starts_with("the cluster uses the formats"));
+        assert_eq!((found(json!({ "self": true }), 2), found(json!({ "self": false }), 1)), (None, None));
     }
 
     #[test]
