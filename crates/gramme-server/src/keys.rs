@@ -24,7 +24,7 @@ mod legacy;
 mod pages;
 mod turn;
 
-pub(crate) use arrivals::Arrivals;
+pub(crate) use arrivals::{Arrivals, AwaitedType, Place};
 pub(crate) use call::{ShardHandle, expiring_at, get, put};
 pub(crate) use client::{KeyClient, needs_numbers};
 pub(crate) use current::{current, unchanged, written_at};

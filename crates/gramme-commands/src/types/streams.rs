@@ -13,7 +13,6 @@ use gramme_core::collection::entries::{self, Id, LAST};
 use gramme_core::collection::{Edit, Elements, Kind, To};
 use gramme_wire::resp::Reply;
 use options::{Asked, Keep, Options, Trim, id};
-use std::cell::RefCell;
 use std::sync::Arc;
 
 fn stream(draft: &Draft<'_>, at: usize) -> Result<Stream, Reply> {
@@ -224,19 +223,17 @@ fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Resul
     }))
 }
 
-/// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: answers the entries behind these ids. `$` is the last one.
+/// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: answers the entries behind these ids. `$` is the last one;
+/// the door replaces it before a client blocks.
 pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
     let Asked { keys, ids, most, patience } = options::streams(&args[1..])?;
     let after = |text: &Bytes| if &text[..] == b"$" { Ok(None) } else { id(text, 0).map(Some) };
-    // A client that waits for what comes after `$` means the last entry at the beginning.
-    let after = |text: &Bytes| RefCell::new(after(text));
     let (keys, ids) = (keys.to_vec(), ids.iter().map(after).collect::<Vec<_>>());
     let read = look(move |draft| {
         let mut found = Vec::new();
         for (at, (key, after)) in keys.iter().zip(&ids).enumerate() {
             let stream = stream(draft, at)?;
-            let from = after.borrow().clone()?.unwrap_or_else(|| entries::last_id(&stream.0));
-            *after.borrow_mut() = Ok(Some(from));
+            let from = after.clone()?.unwrap_or_else(|| entries::last_id(&stream.0));
             let list = from
                 .next()
                 .map(|first| stream.between(&draft.budget, [first, Id::MAX], most, false))

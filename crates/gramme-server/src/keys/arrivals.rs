@@ -1,5 +1,7 @@
-//! Clients that wait until a key has something for them. For each such key this node watches a home, and wakes one client for each
-//! change: the one that has waited longest.
+//! The clients of this node that are blocked until a key has something for them.
+//!
+//! They stand in a line for each key and type. This node watches each such key at one of its homes. A change wakes the first
+//! client of each line, and a client that leaves wakes the next one. Readers of a stream take nothing away, so all are woken.
 
 use super::ShardHandle;
 use super::call::Route;
@@ -7,55 +9,185 @@ use gramme_core::Key;
 use gramme_core::limits::WATCH_MS;
 use gramme_node::request::{Call, Request, Response};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use tokio::sync::Notify;
-
-/// The keys for which clients of this node wait.
-#[derive(Default)]
-pub(crate) struct Arrivals(Mutex<BTreeMap<Key, Weak<Notify>>>);
-
-impl Arrivals {
-    /// Joins those who wait for changes of a key. The first change is reported at once, since the key may have changed just
-    /// before.
-    pub(crate) fn of(&self, shard: &ShardHandle, key: &Key) -> Arc<Notify> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = all.get(key).and_then(Weak::upgrade) {
-            known.notify_one();
-            return known;
-        }
-        let new = Arc::new(Notify::new());
-        all.insert(key.clone(), Arc::downgrade(&new));
-        tokio::task::spawn_local(watch(shard.clone(), key.clone(), Arc::downgrade(&new)));
-        new
-    }
-
-    /// Forgets a key if nobody waits for it any more.
-    fn end(&self, key: &Key, waiting: &Weak<Notify>) -> bool {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting.strong_count() > 0 {
-            return false;
-        }
-        if all.get(key).is_some_and(|known| known.ptr_eq(waiting)) {
-            all.remove(key);
-        }
-        true
-    }
-}
-
-/// Reports the changes of a key for as long as somebody waits for them.
-async fn watch(shard: ShardHandle, key: Key, waiting: Weak<Notify>) {
-    let mut tag = 0;
-    while !shard.service.redis.arrivals.end(&key, &waiting) {
-        match shard.send(Call::new(WATCH_MS, Request::Watch(key.clone(), tag))).await {
-            Response::Watched(now) if now == tag && tag != 0 => continue,
-            Response::Watched(now) => tag = now,
-            _ => tokio::time::sleep(AGAIN).await,
-        }
-        if let Some(waiting) = waiting.upgrade() {
-            waiting.notify_one();
-        }
-    }
-}
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
 
 /// The pause after a node could not watch a key.
-const AGAIN: std::time::Duration = std::time::Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long a client waits for those ahead of it to try first.
+const YIELD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The type of key that a client waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AwaitedType {
+    List,
+    SortedSet,
+    Stream,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Arrivals(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    /// A key is here exactly as long as a task watches it.
+    keys: BTreeMap<Key, BTreeMap<AwaitedType, Line>>,
+    next_ticket: u64,
+}
+
+/// Clients by their tickets, which ascend in the order in which they blocked.
+type Line = BTreeMap<u64, Arc<Waiter>>;
+
+#[derive(Default)]
+struct Waiter {
+    wakeup: Notify,
+    /// How often the client has been woken.
+    wakeups: AtomicU64,
+    /// How many of these wakeups it has followed with an attempt; `u64::MAX` once it has left.
+    attempted: watch::Sender<u64>,
+}
+
+impl Waiter {
+    fn wake(&self) -> u64 {
+        let wakeups = self.wakeups.fetch_add(1, Ordering::SeqCst) + 1;
+        self.wakeup.notify_one();
+        wakeups
+    }
+}
+
+/// A client's place in the lines of its keys. Dropping it lets the next clients try.
+pub(crate) struct Place {
+    arrivals: Arrivals,
+    keys: Vec<Key>,
+    awaited: AwaitedType,
+    ticket: u64,
+    waiter: Arc<Waiter>,
+}
+
+impl Arrivals {
+    /// Puts a client at the end of the lines of its keys.
+    pub(crate) fn join(&self, shard: &ShardHandle, keys: Vec<Key>, awaited: AwaitedType) -> Place {
+        let mut state = self.lock();
+        let (ticket, waiter) = (state.next_ticket, Arc::new(Waiter::default()));
+        state.next_ticket += 1;
+        let (mut is_first, mut unwatched) = (false, Vec::new());
+        for key in &keys {
+            if !state.keys.contains_key(key) {
+                unwatched.push(key.clone());
+            }
+            let line = state.keys.entry(key.clone()).or_default().entry(awaited).or_default();
+            is_first |= line.is_empty();
+            line.insert(ticket, waiter.clone());
+        }
+        drop(state);
+        for key in unwatched {
+            tokio::task::spawn_local(self.clone().watch(shard.clone(), key));
+        }
+        // A key may have changed since the client's attempt, and no client ahead has been woken for that.
+        if is_first || awaited == AwaitedType::Stream {
+            waiter.wake();
+        }
+        Place { arrivals: self.clone(), keys, awaited, ticket, waiter }
+    }
+
+    /// Lets the clients that are already blocked on these keys try, before a new client does.
+    pub(crate) async fn yield_to_blocked(&self, keys: &[Key], awaited: AwaitedType) {
+        self.yield_to_earlier(keys, awaited, u64::MAX).await;
+    }
+
+    /// Returns once each line is empty before `ticket`, or its first client has just found nothing.
+    async fn yield_to_earlier(&self, keys: &[Key], awaited: AwaitedType, ticket: u64) {
+        let first_of = |key: &Key| {
+            let state = self.lock();
+            Some(state.keys.get(key)?.get(&awaited)?.range(..ticket).next()?.1.clone())
+        };
+        let all_have_tried = async {
+            for key in keys.iter().filter(|_| awaited != AwaitedType::Stream) {
+                while let Some(first) = first_of(key) {
+                    let (wakeup, mut attempted) = (first.wake(), first.attempted.subscribe());
+                    let attempt = attempted.wait_for(|attempted| *attempted >= wakeup).await;
+                    if attempt.is_ok_and(|attempted| *attempted != u64::MAX) {
+                        break;
+                    }
+                }
+            }
+        };
+        // A client that is stuck costs the others only their order.
+        let _ = tokio::time::timeout(YIELD_TIMEOUT, all_have_tried).await;
+    }
+
+    /// Reports the changes of a key for as long as a client waits for them.
+    async fn watch(self, shard: ShardHandle, key: Key) {
+        let mut tag = 0;
+        while !self.forget_if_unused(&key) {
+            match shard.send(Call::new(WATCH_MS, Request::Watch(key.clone(), tag))).await {
+                Response::Watched(now) if now == tag && tag != 0 => continue,
+                Response::Watched(now) => tag = now,
+                _ => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+            for (awaited, line) in self.lock().keys.get(&key).into_iter().flatten() {
+                let count = if *awaited == AwaitedType::Stream { line.len() } else { 1 };
+                line.values().take(count).for_each(|waiter| _ = waiter.wake());
+            }
+        }
+    }
+
+    fn forget_if_unused(&self, key: &Key) -> bool {
+        let mut state = self.lock();
+        let is_unused = state.keys.get(key).is_none_or(|lines| lines.values().all(Line::is_empty));
+        if is_unused {
+            state.keys.remove(key);
+        }
+        is_unused
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Place {
+    pub(crate) fn keys(&self) -> &[Key] {
+        &self.keys
+    }
+
+    /// Resolves when the client should try again. The caller may drop this and call it again.
+    pub(crate) async fn woken(&self) {
+        while self.waiter.wakeups.load(Ordering::SeqCst) <= self.attempted() {
+            self.waiter.wakeup.notified().await;
+        }
+    }
+
+    fn attempted(&self) -> u64 {
+        *self.waiter.attempted.borrow()
+    }
+
+    /// Lets the clients ahead try first, and then makes an attempt. If that returns something, the caller must drop this place.
+    pub(crate) async fn attempt<T>(&self, attempt: impl Future<Output = Option<T>>) -> Option<T> {
+        self.arrivals.yield_to_earlier(&self.keys, self.awaited, self.ticket).await;
+        let wakeups = self.waiter.wakeups.load(Ordering::SeqCst);
+        let found = attempt.await;
+        if found.is_none() {
+            self.waiter.attempted.send_replace(wakeups);
+        }
+        found
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut state = self.arrivals.lock();
+        for key in &self.keys {
+            let Some(line) = state.keys.get_mut(key).and_then(|lines| lines.get_mut(&self.awaited)) else {
+                continue;
+            };
+            line.remove(&self.ticket);
+            if let Some((_, next)) = line.first_key_value().filter(|(next, _)| **next > self.ticket) {
+                next.wake();
+            }
+        }
+        self.waiter.attempted.send_replace(u64::MAX);
+    }
+}

@@ -3,7 +3,7 @@
 use super::command::Command;
 use super::session::{Dispatched, Session};
 use super::slow::{Began, SLOW};
-use super::waiting::Waiting;
+use super::waiting::{self, Started};
 use super::{ShardHandle, legacy, rounds, table};
 use crate::mailbox::Door;
 use crate::metrics::Op;
@@ -73,14 +73,17 @@ pub(super) async fn take_commands(
         match dispatched {
             Dispatched::Data(command) if command.patience().is_some() => {
                 batch.finish(shard, session, out).await;
-                let began = Began::new(args.clone(), started);
-                let (answer, deliveries) = command.run_waiting(shard).await;
-                session.deliveries.extend(deliveries);
-                if matches!(answer, Reply::Null | Reply::NoArray) {
-                    session.waiting = Some(Waiting::begin(shard, command, args, began, answer));
-                    return Taken::Some;
+                let (op, began) = (command.op(), Began::new(args.clone(), started));
+                match Box::pin(waiting::start(shard, command, &args, &began)).await {
+                    Started::Served((answer, deliveries)) => {
+                        session.deliveries.extend(deliveries);
+                        reply(shard, session, out, op, &began, &answer);
+                    }
+                    Started::Blocked(waiting) => {
+                        session.waiting = Some(*waiting);
+                        return Taken::Some;
+                    }
                 }
-                reply(shard, session, out, command.op(), &began, &answer);
             }
             Dispatched::Data(command) => {
                 if !batch.takes(&command) {

@@ -149,10 +149,7 @@ impl Session {
         let Some(mut waiting) = self.waiting.take() else { return };
         let outcome = match self.permitted(&shard.service, &waiting.args) {
             Ok(_) => waiting.again(shard).await,
-            Err(refusal) => {
-                waiting.wake_next();
-                Some((refusal, Vec::new()))
-            }
+            Err(refusal) => Some((refusal, Vec::new())),
         };
         match outcome {
             Some((answer, deliveries)) => {

@@ -116,6 +116,7 @@ impl SlowCommand {
 }
 
 /// A command that has begun and has no answer yet.
+#[derive(Clone)]
 pub(super) struct Began {
     pub(super) at: Instant,
     /// The first arguments of the command. `count` is the number of all its arguments.

@@ -1,16 +1,20 @@
 //! Commands that wait until a key has something for them, such as BLPOP. The command runs again each time that one of its keys has
 //! changed, and the client's later commands wait behind it.
 
-use super::ShardHandle;
 use super::command::Command;
+use super::scope::Scope;
 use super::slow::Began;
+use super::{ShardHandle, table, word};
+use crate::keys::{AwaitedType, Place};
 use crate::peers::Delivery;
 use bytes::Bytes;
-use futures_util::future::select_all;
+use gramme_core::Key;
 use gramme_wire::resp::Reply;
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::Notify;
+
+/// A reply, with the elements that are on their way to the client with it.
+type Served = (Reply, Vec<Delivery>);
 
 /// A command whose client waits.
 pub(super) struct Waiting {
@@ -18,58 +22,143 @@ pub(super) struct Waiting {
     /// The words of the command, to check its permissions again.
     pub(super) args: Vec<Bytes>,
     pub(super) began: Began,
-    /// The answer if nothing comes.
-    nothing: Reply,
     /// `None` to wait for ever.
     end: Option<tokio::time::Instant>,
-    arrivals: Vec<Arc<Notify>>,
+    awaited: AwaitedType,
+    place: Place,
     _blocked: Arc<()>,
 }
 
-impl Waiting {
-    /// Returns what the client waits for, if the command has found nothing and may wait.
-    pub(super) fn begin(
-        shard: &ShardHandle,
-        command: Command,
-        args: Vec<Bytes>,
-        began: Began,
-        nothing: Reply,
-    ) -> Waiting {
-        let arrivals = &shard.service.redis.arrivals;
-        let arrivals = command.keys().map(|key| arrivals.of(shard, key)).collect();
-        let patience = command.patience().flatten();
-        let end = patience.and_then(|patience| tokio::time::Instant::now().checked_add(patience));
-        let blocked = shard.service.redis.blocked.clone();
-        Waiting { command, args, began, nothing, end, arrivals, _blocked: blocked }
-    }
+/// What becomes of the first attempt of a blocking command.
+pub(super) enum Started {
+    Served(Served),
+    Blocked(Box<Waiting>),
+}
 
+/// Runs a blocking command for the first time.
+pub(super) async fn start(shard: &ShardHandle, command: Command, args: &[Bytes], began: &Began) -> Started {
+    let (awaited, key_count) = match &*word(&args[0]) {
+        "xread" => (AwaitedType::Stream, usize::MAX),
+        "bzpopmin" | "bzpopmax" | "bzmpop" => (AwaitedType::SortedSet, usize::MAX),
+        // The second key is the destination.
+        "blmove" | "brpoplpush" => (AwaitedType::List, 1),
+        _ => (AwaitedType::List, usize::MAX),
+    };
+    let end =
+        command.patience().flatten().and_then(|timeout| tokio::time::Instant::now().checked_add(timeout));
+    let keys: Vec<Key> = command.keys().take(key_count).cloned().collect();
+    let command = match awaited {
+        AwaitedType::Stream => match with_last_ids(shard, command.scope, args, &keys).await {
+            Ok(command) => command,
+            Err(error) => return Started::Served((error, Vec::new())),
+        },
+        _ => command,
+    };
+    let redis = &shard.service.redis;
+    redis.arrivals.yield_to_blocked(&keys, awaited).await;
+    let served = command.run_waiting(shard).await;
+    if !is_nothing(&served.0) {
+        return Started::Served(served);
+    }
+    let (place, _blocked) = (redis.arrivals.join(shard, keys, awaited), redis.blocked.clone());
+    let (args, began) = (args.to_vec(), began.clone());
+    Started::Blocked(Box::new(Waiting { command, args, began, end, awaited, place, _blocked }))
+}
+
+impl Waiting {
     /// Resolves when the command should run again, or its time is over. The caller may drop this and call it again.
     pub(super) async fn due(&self) {
-        let changes = select_all(self.arrivals.iter().map(|changed| Box::pin(changed.notified())));
         match self.end {
-            None => _ = changes.await,
-            Some(end) => tokio::select! {
-                _ = changes => {}
-                () = tokio::time::sleep_until(end) => {}
-            },
+            None => self.place.woken().await,
+            Some(end) => _ = tokio::time::timeout_at(end, self.place.woken()).await,
         }
     }
 
-    /// Runs the command again. Returns its answer and what is on its way to the client with it, or `None` if the client still waits.
-    pub(super) async fn again(&mut self, shard: &ShardHandle) -> Option<(Reply, Vec<Delivery>)> {
+    /// Runs the command again. Returns `None` if the client still waits.
+    pub(super) async fn again(&mut self, shard: &ShardHandle) -> Option<Served> {
         self.began.at = Instant::now();
-        let (answer, deliveries) = self.command.run_waiting(shard).await;
-        if answer != self.nothing {
-            self.wake_next();
-            return Some((answer, deliveries));
-        }
+        let served = self.place.attempt(self.attempt(shard)).await;
         let is_over = self.end.is_some_and(|end| tokio::time::Instant::now() >= end);
         // Redis answers this whatever the command would have found.
-        is_over.then_some((Reply::NoArray, Vec::new()))
+        served.or_else(|| is_over.then_some((Reply::NoArray, Vec::new())))
     }
 
-    /// Wakes the next client in line, since the keys may have more than this one has taken.
-    pub(super) fn wake_next(&self) {
-        self.arrivals.iter().for_each(|changed| changed.notify_one());
+    /// As in Redis, a key of another type does not end the wait. WRONGTYPE counts only once there is something to take, as
+    /// when the destination of BLMOVE is no list.
+    async fn attempt(&self, shard: &ShardHandle) -> Option<Served> {
+        let mut served = self.command.run_waiting(shard).await;
+        if matches!(&served.0, Reply::Error(error) if error.starts_with("WRONGTYPE")) {
+            if !self.has_key_of_awaited_type(shard).await {
+                return None;
+            }
+            served = self.command.run_waiting(shard).await;
+        }
+        Some(served).filter(|(reply, _)| !is_nothing(reply))
     }
+
+    async fn has_key_of_awaited_type(&self, shard: &ShardHandle) -> bool {
+        let count = match self.awaited {
+            AwaitedType::List => "LLEN",
+            AwaitedType::SortedSet => "ZCARD",
+            AwaitedType::Stream => "XLEN",
+        };
+        for key in self.place.keys() {
+            match run(shard, self.command.scope, count, key, &[]).await {
+                Reply::Integer(0) | Reply::Error(_) => {}
+                _ => return true,
+            }
+        }
+        false
+    }
+}
+
+fn is_nothing(reply: &Reply) -> bool {
+    matches!(reply, Reply::Null | Reply::NoArray)
+}
+
+/// Returns an XREAD in which each `$` is replaced with the id of its stream's last entry, so that it means the same at each attempt.
+async fn with_last_ids(
+    shard: &ShardHandle,
+    scope: Scope,
+    args: &[Bytes],
+    keys: &[Key],
+) -> Result<Command, Reply> {
+    let mut args = args.to_vec();
+    for (id, key) in args.iter_mut().rev().zip(keys.iter().rev()).filter(|(id, _)| **id == "$") {
+        *id = match run(shard, scope, "XREVRANGE", key, &["+", "-", "COUNT", "1"]).await {
+            Reply::Array(entries) => first_text(&entries).unwrap_or_else(|| "0-0".into()),
+            error => return Err(error),
+        };
+    }
+    parse(shard, scope, &args)
+}
+
+fn first_text(replies: &[Reply]) -> Option<Bytes> {
+    match replies.first()? {
+        Reply::Array(parts) => first_text(parts),
+        Reply::Value(text) => Some(text.clone()),
+        Reply::Text(text) => Some(text.clone().into()),
+        _ => None,
+    }
+}
+
+/// Runs a command on a key that the client is permitted to use.
+async fn run(
+    shard: &ShardHandle,
+    scope: Scope,
+    name: &'static str,
+    key: &Key,
+    rest: &[&'static str],
+) -> Reply {
+    let start = [name.into(), Bytes::copy_from_slice(key.key())];
+    let args: Vec<Bytes> = start.into_iter().chain(rest.iter().copied().map(Bytes::from)).collect();
+    match parse(shard, scope, &args) {
+        Ok(command) => Box::pin(command.run(shard)).await,
+        Err(error) => error,
+    }
+}
+
+fn parse(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> Result<Command, Reply> {
+    let command = table::find(&args[0]).and_then(|entry| Command::parse(entry, args, shard, scope));
+    command.expect("the table has these commands over keys")
 }

@@ -99,3 +99,34 @@ fn a_blocked_client_keeps_waiting_while_its_key_has_another_type() {
     assert_eq!(call(&mut producer, "RPUSH jobs a"), ":1");
     assert_eq!(worker.hear(), "[jobs a]");
 }
+
+#[test]
+fn a_blocked_client_is_not_overtaken_by_a_later_one_at_its_node() {
+    let cluster = Cluster::start(&THREE);
+    cluster.wait_met(&[0, 1, 2]);
+    let mut producer = Redis::connect(cluster.resp(1));
+    let mut first = blocked(&cluster, 1, "BLPOP a 0");
+    assert_eq!(call(&mut producer, "RPUSH a 3 4; BLPOP a 0"), "[a 4]");
+    assert_eq!(first.hear(), "[a 3]");
+}
+
+#[test]
+fn clients_that_wait_for_something_else_hold_up_no_other() {
+    let cluster = Cluster::start(&THREE);
+    cluster.wait_met(&[0, 1, 2]);
+    let mut producer = Redis::connect(cluster.resp(0));
+    call(&mut producer, "SET text 1; XADD news 1-1 a b");
+    let _others = ["BZPOPMIN second 0", "BLMOVE none second LEFT LEFT 0", "XREAD BLOCK 0 STREAMS news 9-0"]
+        .map(|command| blocked(&cluster, 1, command));
+    let mut clients = [
+        "BLMOVE first text LEFT LEFT 0",
+        "BLMOVE first second LEFT LEFT 0",
+        "BLPOP second 0",
+        "XREAD BLOCK 0 STREAMS news $",
+    ]
+    .map(|command| blocked(&cluster, 1, command));
+    call(&mut producer, "RPUSH first job; XADD news 2-1 c d");
+    let [misdirected, others @ ..] = clients.each_mut().map(Redis::hear);
+    assert!(misdirected.starts_with("-WRONGTYPE"), "{misdirected}");
+    assert_eq!(others, ["job", "[second job]", "[[news [[2-1 [c d]]]]]"]);
+}
