@@ -49,7 +49,7 @@ def send(sender: int) -> None:
                 actor.send_with_options(args=(number,), delay=200 if number % 10 == 0 else None)
                 break
             except redis.RedisError as error:
-                print(f"job {number} is sent again: {error!r}", flush=True)
+                print(f"job {number} is sent again: {error}", flush=True)
                 actor = connect(sender)
 
 

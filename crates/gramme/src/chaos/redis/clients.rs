@@ -166,7 +166,8 @@ impl Client {
     /// Returns the replies that belong into the history: of a transaction only that to EXEC.
     async fn send(&mut self, request: &Request) -> Result<Vec<Answer>, Unanswered> {
         let result = self.exchange(&commands(request)).await;
-        if result.is_err() {
+        let is_loading = |answer: &Answer| answer.refusal().is_some_and(|error| error.starts_with("LOADING"));
+        if result.as_ref().map_or(true, |answers| answers.iter().any(is_loading)) {
             self.node = (self.node + 1) % self.nodes.len();
             (self.connection, self.left_at, self.is_watching) = (None, Some(Instant::now()), false);
         }
@@ -256,12 +257,14 @@ fn reply(answer: &Answer) -> Reply {
         Answer::List(items) => Reply::Array(items.iter().map(reply).collect()),
         Answer::Nothing => Reply::Nil,
         Answer::Refused(error) if error.contains("outcome=maybe_applied") => Reply::MaybeApplied,
-        Answer::Refused(error) if error.contains("outcome=not_applied") || error.starts_with("TRYAGAIN") => {
-            Reply::NotApplied
-        }
+        Answer::Refused(error) if is_not_applied(error) => Reply::NotApplied,
         Answer::Refused(error) => Reply::Error(error.clone()),
         Answer::TooLarge => Reply::Error("the reply is too large".into()),
     }
+}
+
+fn is_not_applied(error: &str) -> bool {
+    error.contains("outcome=not_applied") || error.starts_with("TRYAGAIN") || error.starts_with("LOADING")
 }
 
 /// Returns the first error that says that the cluster could not serve a command.
