@@ -20,9 +20,15 @@ pub(crate) struct Reach {
     /// The peers whose processes have ended.
     stopped: BTreeSet<NodeId>,
     busy_until: Mono,
+    /// Until then a peer that has not been connected yet may be about to be, since this shard has just started.
+    meets_until: Mono,
 }
 
 impl Reach {
+    pub(crate) fn new(now: Mono) -> Reach {
+        Reach { meets_until: now + SILENCE, ..Reach::default() }
+    }
+
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
         self.silent.contains(&peer)
     }
@@ -78,7 +84,8 @@ impl Reach {
     /// Notes that a peer's process has ended. Returns whether that is news.
     pub(crate) fn stopped(&mut self, peer: NodeId, now: Mono) -> bool {
         let is_news = self.stopped.insert(peer);
-        if let Some(at) = self.settles_at.get_mut(&peer).filter(|_| is_news) {
+        if is_news {
+            let at = self.settles_at.entry(peer).or_insert(self.meets_until);
             *at = (*at).min(now + RESEND);
         }
         is_news
@@ -88,9 +95,9 @@ impl Reach {
         self.stopped.contains(&peer)
     }
 
-    /// Whether this shard has had the time to send again what a lost peer has left unfinished.
+    /// Whether this shard has had the time to send again what a lost peer has left unfinished, or to meet a new one.
     pub(crate) fn has_settled(&self, peer: NodeId, now: Mono) -> bool {
-        self.settles_at.get(&peer).is_none_or(|at| now >= *at)
+        now >= *self.settles_at.get(&peer).unwrap_or(&self.meets_until)
     }
 
     /// Counts no silence until then, because a large command keeps nodes busy.
@@ -125,6 +132,14 @@ mod tests {
         assert_eq!([reach.count(STEP, Mono(0)), reach.count(STEP, Mono(0))], [vec![], vec![PEER]]);
         reach.went_silent(PEER, Mono(0));
         assert!(reach.is_silent(PEER) && reach.replied(PEER) && !reach.is_silent(PEER));
+    }
+
+    #[test]
+    fn a_shard_that_has_just_started_waits_for_its_peers_unless_their_ports_refuse() {
+        let mut reach = Reach::new(Mono(0));
+        assert!(!reach.has_settled(PEER, Mono(0) + STEP) && reach.has_settled(PEER, Mono(0) + SILENCE));
+        reach.stopped(PEER, Mono(0));
+        assert!(reach.has_settled(PEER, Mono(0) + STEP));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use crate::admission::Admission;
 use crate::data_state::DataState;
 use crate::env::Env;
-use crate::peers::{Detector, Pulse, Routes};
+use crate::peers::{Detector, Pulse, Reach, Routes};
 use crate::replica::{EndedByPartition, EndedIncarnations, HintStores, Replica, Shared, Trees};
 use crate::shard::load::{Remembered, load_acceptor, load_buckets};
 use crate::shard::state::{
@@ -102,6 +102,7 @@ impl Node {
         let routes = Routes::new(env.clone(), options.shard, detector.clone());
         let plain = Plain::new(options.shard, env.random());
         let (locks, rounds) = (Locks::new(live.partitions()), Rounds::new(env.random()));
+        let reach = RefCell::new(Reach::new(env.now()));
         let pulse = RefCell::new(Pulse::new(env.now()));
         Ok(Node(Rc::new(Inner {
             directory: Cell::new(options.directory),
@@ -128,7 +129,7 @@ impl Node {
             plain,
             locks,
             rounds,
-            reach: RefCell::default(),
+            reach,
             ask_clocks_at: Cell::default(),
             clock_ahead_ms: Cell::default(),
             told: Signal::default(),

@@ -136,6 +136,8 @@ pub(crate) fn answered(node: &Node, from: NodeId, correlation: u64, compared: Ve
         }
         if told {
             replica.verified_by(from);
+            // Ends the verification now. Later a ring change may have added homes that have yet to answer.
+            node.is_verified(&replica);
         }
     }
     exchange.first_round_ended(from);
