@@ -7,6 +7,7 @@
 //! Keys that agree up to their first `/` form a *group*. A request must stay within one group, so each group is checked
 //! by itself. All keys are absent when a history begins.
 
+mod durable;
 mod effects;
 mod faults;
 mod history;
@@ -17,6 +18,7 @@ mod strict;
 mod tests;
 mod workload;
 
+pub use durable::check_reads_durable;
 pub use faults::{check_with_faults, final_reads};
 pub use history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, Words};
 pub use scripts::Script;

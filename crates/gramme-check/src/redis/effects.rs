@@ -109,6 +109,9 @@ fn of_script<'a>(call: &Call<'a>, reply: &'a Reply) -> Vec<(String, Change<'a>)>
             keys.iter().map(|key| (key.clone(), Change::Insert(Collection::Set, member))).collect()
         }
         (Script::Announce, [key], _) => vec![(key.clone(), Change::Add(1))],
+        (Script::RenameFrom, [to], [from]) => {
+            vec![(from.clone(), Change::Clear), (to.clone(), Change::Clear)]
+        }
         _ => Vec::new(),
     }
 }

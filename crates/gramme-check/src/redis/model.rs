@@ -209,7 +209,8 @@ impl Execution {
                 self.has_written = true;
                 Reply::Integer(keys.len() as i64)
             }
-            (Script::Announce, [key], [_]) => self.add(key, 1),
+            (Script::Announce, [key], [_, _]) => self.add(key, 1),
+            (Script::RenameFrom, [to], [from]) => self.call(&["RENAME", from, to]),
             _ => unknown(&[call.script.name()]),
         }
     }

@@ -25,8 +25,11 @@ pub enum Script {
     ReadThenSet,
     /// Adds `ARGV[1]` to the set at each key.
     AddToAll,
-    /// Increments its key, and publishes `ARGV[1]` with the new number on the channel of the key's name.
+    /// Increments its key, and publishes `ARGV[1]` with the new number on the channel of the key's name. It also reads
+    /// the undeclared key `ARGV[2]`, so that an executor may have to run it again.
     Announce,
+    /// Renames the undeclared key `ARGV[1]` to its key, which fails if that one is absent.
+    RenameFrom,
 }
 
 /// An EVAL, taken apart.
@@ -37,7 +40,7 @@ pub(super) struct Call<'a> {
 }
 
 impl Script {
-    const ALL: [Script; 9] = [
+    const ALL: [Script; 10] = [
         Script::Transfer,
         Script::Audit,
         Script::Unlock,
@@ -47,6 +50,7 @@ impl Script {
         Script::ReadThenSet,
         Script::AddToAll,
         Script::Announce,
+        Script::RenameFrom,
     ];
 
     pub fn name(self) -> &'static str {
@@ -60,6 +64,7 @@ impl Script {
             Script::ReadThenSet => "read-then-set",
             Script::AddToAll => "add-to-all",
             Script::Announce => "announce",
+            Script::RenameFrom => "rename-from",
         }
     }
 
@@ -109,9 +114,11 @@ impl Script {
             }
             Script::Announce => {
                 "local number = redis.call('INCR', KEYS[1]) \
+                 redis.call('EXISTS', ARGV[2]) \
                  redis.call('PUBLISH', KEYS[1], ARGV[1] .. ' ' .. number) \
                  return number"
             }
+            Script::RenameFrom => "return redis.pcall('RENAME', ARGV[1], KEYS[1])",
         }
     }
 

@@ -218,3 +218,10 @@ fn a_transaction_may_be_torn_only_if_it_failed() {
     assert_eq!(verdict("maybe_applied"), Verdict { torn: 1, ..Verdict::default() });
     assert_eq!(verdict("[:1 :1]").anomalies[0].kind, AnomalyKind::Lost);
 }
+
+#[test]
+fn a_write_without_a_reply_may_vanish_only_if_nobody_has_read_it() {
+    let finals = history(&["9 8 9 | GET k | nil"]);
+    let lost = |read| check_reads_durable(&history(&["0 0 1 | INCR k | maybe_applied", read]), &finals).len();
+    assert_eq!([lost("1 2 3 | GET k | nil"), lost("1 2 3 | GET k | 1")], [0, 1]);
+}

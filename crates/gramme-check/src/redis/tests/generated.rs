@@ -80,6 +80,7 @@ fn histories_of_a_correct_store_pass_both_checkers() {
     for (seed, mix) in (0..5).flat_map(|seed| Mix::ALL.map(|mix| (seed, mix))) {
         for store in [Store::Correct, Store::Failing] {
             let (history, finals) = run(seed, mix, store, 120);
+            assert_eq!(check_reads_durable(&history, &finals), []);
             assert_eq!(
                 check_with_faults(&history, &finals, 0),
                 Verdict::default(),

@@ -117,7 +117,7 @@ impl Client {
         // Only these two are ever deleted, so a lost write of the others shows after faults too.
         let (x, y) = self.pair(keys, "r", 2);
         let (value, other) = (self.token(), self.token());
-        match self.rng.below(20) {
+        match self.rng.below(21) {
             0..=3 => command(&["GET", &a]),
             4..=6 => command(&["SET", &a, &value]),
             7 | 8 => command(&["MGET", &a, &b]),
@@ -132,7 +132,8 @@ impl Client {
                 self.planned.push(command(&["GET", &b]));
                 command(&["GET", &a])
             }
-            17 => Request::Command(Script::Follow.eval(&[&a], &[&keys.named("r"), &value])),
+            17 => Request::Command(Script::RenameFrom.eval(&[&y], &[&x])),
+            18 => Request::Command(Script::Follow.eval(&[&a], &[&keys.named("r"), &value])),
             _ => Request::Command(Script::ReadThenSet.eval(&[&a, &b], &[&value, "0"])),
         }
     }
@@ -234,7 +235,7 @@ impl Client {
             1..=3 => command(&["INCRBY", &total, &amount]),
             4 => pipeline(&[&["INCRBY", &total, &amount], &["INCR", &window], &["GET", &total]]),
             5 => command(&["GET", &total]),
-            6 | 7 => Request::Command(Script::Announce.eval(&[&total], &[&self.token()])),
+            6 | 7 => Request::Command(Script::Announce.eval(&[&total], &[&self.token(), &window])),
             8..=10 => command(&["INCR", &window]),
             11 => command(&["SET", &window, &amount]),
             12 => command(&["DEL", &window]),

@@ -1,0 +1,39 @@
+//! A read shows only what is on a disk. So unless a disk is lost, a counter or a collection that only grows never ends
+//! below a size that a client has seen, whatever became of the writes' own replies.
+
+use super::effects::{Change, Collection, effects};
+use super::history::{Anomaly, AnomalyKind, Operation, Reply, by_group};
+use std::collections::BTreeMap;
+
+/// Compares the reads of a history with the results of its [`final_reads`](super::final_reads).
+pub fn check_reads_durable(history: &[Operation], finals: &[Operation]) -> Vec<Anomaly> {
+    let mut sizes: BTreeMap<&str, i64> = BTreeMap::new();
+    for (words, reply) in finals.iter().flat_map(Operation::commands_with_replies) {
+        let size = if let Reply::Array(items) = reply { Some(items.len() as i64) } else { reply.number() };
+        sizes.extend(words.get(1).map(String::as_str).zip(size));
+    }
+    for effect in history.iter().flat_map(effects) {
+        // What is sent twice may show twice for a while, in a list or in the counter of a transaction.
+        let only_grows = match effect.change {
+            Change::Add(amount) => amount > 0 && !effect.is_in_transaction,
+            Change::Insert(collection, _) => collection != Collection::List,
+            _ => false,
+        };
+        if !only_grows {
+            sizes.remove(effect.key.as_str());
+        }
+    }
+    let lost_read = |operation: &&Operation| {
+        operation.commands_with_replies().find_map(|(words, reply)| {
+            let [name, key] = &words[..] else { return None };
+            let size =
+                *sizes.get(key.as_str()).filter(|_| matches!(name.as_str(), "GET" | "SCARD" | "HLEN"))?;
+            (reply.number()? > size).then(|| format!("{key} ends at {size}, after this read:\n  {operation}"))
+        })
+    };
+    let anomaly = |(group, operations): (&str, Vec<&Operation>)| {
+        let description = operations.iter().find_map(lost_read)?;
+        Some(Anomaly { kind: AnomalyKind::Lost, group: group.to_owned(), description })
+    };
+    by_group(history).into_iter().filter_map(anomaly).collect()
+}
