@@ -5,13 +5,15 @@ use crate::timer::Timers;
 use bytes::Bytes;
 use gramme_node::Fact;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 /// The scheduled events.
 #[derive(Default)]
 pub(crate) struct Agenda {
     heap: BinaryHeap<Reverse<Entry>>,
     seq: u64,
+    /// For each sender and receiver, the number of the newest frame that has arrived.
+    arrived: BTreeMap<(usize, usize), u64>,
 }
 
 /// An event that can be scheduled.
@@ -51,6 +53,16 @@ impl Agenda {
         self.heap.push(Reverse(Entry { at, seq: self.seq, what }));
     }
 
+    /// Drops the frames from one host to another that were sent after all that have arrived.
+    pub(crate) fn drop_last_frames(&mut self, from: usize, to: usize) {
+        let arrived = self.arrived.get(&(from, to)).copied().unwrap_or(0);
+        self.heap.retain(|Reverse(entry)| {
+            let is_of_link =
+                matches!(&entry.what, Happening::Frame(flight, _) if (flight.from, flight.to) == (from, to));
+            !is_of_link || entry.seq < arrived
+        });
+    }
+
     /// Removes the earliest event up to `until` and returns it with its time. Drops cancelled timers on the way.
     pub(crate) fn next_before(&mut self, until: u64, timers: &Timers) -> Option<(u64, Happening)> {
         loop {
@@ -63,6 +75,10 @@ impl Agenda {
                 return None;
             }
             let Reverse(entry) = self.heap.pop()?;
+            if let Happening::Frame(flight, _) = &entry.what {
+                let newest = self.arrived.entry((flight.from, flight.to)).or_default();
+                *newest = entry.seq.max(*newest);
+            }
             if !cancelled {
                 return Some((entry.at, entry.what));
             }

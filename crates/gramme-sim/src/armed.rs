@@ -30,6 +30,14 @@ pub fn while_armed<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Runs `work` without the mark. It is for calls that reach outside and keep a run reproducible all the same.
+pub fn exempt<T>(work: impl FnOnce() -> T) -> T {
+    let was_armed = disarm();
+    let result = work();
+    ARMED.with(|armed| armed.set(was_armed));
+    result
+}
+
 thread_local! {
     static ARMED: Cell<bool> = const { Cell::new(false) };
     static TOUCHED: RefCell<Option<String>> = const { RefCell::new(None) };

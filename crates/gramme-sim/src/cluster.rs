@@ -122,6 +122,11 @@ impl Cluster {
         &self.0.layout
     }
 
+    /// Returns the shards of a host that are running.
+    pub fn nodes(&self, host: usize) -> Vec<Node> {
+        self.0.hosts.borrow()[host].nodes.iter().flatten().cloned().collect()
+    }
+
     /// Whether an administrator's order is still being carried out.
     pub fn is_ordered_about(&self) -> bool {
         self.0.orders.get() > 0
@@ -282,6 +287,7 @@ impl Cluster {
         }
         match fault {
             Fault::Crash { host } => self.stop(host, false),
+            Fault::LoseUnsent { from, to } => world.lose_unsent(from, to),
             Fault::PowerOff { host } => self.stop(host, true),
             Fault::Drain { host } => self.drain(host),
             Fault::Start { host } => self.start(host),
@@ -439,7 +445,7 @@ impl Cluster {
 
     /// Asks a process to end. It finishes its requests, and then the supervisor restarts it.
     fn drain(&self, host: usize) {
-        let nodes: Vec<Node> = self.0.hosts.borrow()[host].nodes.iter().flatten().cloned().collect();
+        let nodes = self.nodes(host);
         let Some(boot) = self.0.world.boot_of(host) else { return };
         let cluster = self.clone();
         self.0.hosts.borrow_mut()[host].draining = true;

@@ -17,6 +17,8 @@ use crate::knobs::{HOUR_MS, Healer};
 use crate::last_reads::Asker;
 use crate::nemesis::Fault;
 use crate::queue::{QueueClient, queue_key};
+use crate::redis::is_redis_key;
+use crate::redis::phases::Phases;
 use crate::rng::Rng;
 use crate::run::Plan;
 use crate::timer::Sleep;
@@ -47,6 +49,7 @@ pub struct Course<'a> {
     history: Rc<RefCell<History>>,
     working: Rc<Cell<usize>>,
     layouts: RefCell<BTreeMap<Decree, BTreeSet<LayoutHash>>>,
+    redis: Option<Phases<'a>>,
 }
 
 impl<'a> Course<'a> {
@@ -62,7 +65,8 @@ impl<'a> Course<'a> {
         let cluster = Cluster::new(world.clone(), &plan.knobs);
         let history = Rc::default();
         let (working, layouts) = (Rc::default(), RefCell::default());
-        Course { plan, world, cluster, keys: Rc::new(keys), history, working, layouts }
+        let redis = Phases::new(plan, &cluster);
+        Course { plan, world, cluster, keys: Rc::new(keys), history, working, layouts, redis }
     }
 
     /// Runs all phases; returns `None` if an error ended the run.
@@ -74,6 +78,7 @@ impl<'a> Course<'a> {
             });
         }
         self.work();
+        self.redis.iter().for_each(Phases::after_work);
         let tombstones = self.dumps().iter().map(Dump::tombstones).sum();
         let mut facts = Facts { worked_until: self.world.now(), tombstones, ..Facts::default() };
         self.heal();
@@ -114,12 +119,13 @@ impl<'a> Course<'a> {
         }
         let settings = asker.settings();
         let listed = asker.list_all();
-        let history = std::mem::take(&mut *self.history.borrow_mut());
+        let mut history = std::mem::take(&mut *self.history.borrow_mut());
+        history.redis = self.redis.as_ref().map(|redis| redis.finish(asker.hosts.clone()));
         let evidence = Evidence {
             unread,
             settings,
             listed,
-            mortal: self.mortal(&history),
+            mortal: self.mortal(&history, &dumps),
             lost_in_memory: self.lost_in_memory(&history),
             forgotten_by: self.forgotten_by(&history),
             last_writer_wins: BTreeSet::from([LWW.to_string()]),
@@ -405,6 +411,7 @@ impl<'a> Course<'a> {
             let (cluster, keys, history) = (self.cluster.clone(), self.keys.clone(), self.history.clone());
             self.spawn_client(Watcher::new(self.plan.seed, cluster, &self.plan.knobs, keys, history).run());
         }
+        self.redis.iter().flat_map(Phases::clients).for_each(|client| self.spawn_client(client));
     }
 
     fn spawn_client(&self, work: impl Future<Output = ()> + 'static) {
@@ -416,7 +423,7 @@ impl<'a> Course<'a> {
         });
     }
 
-    fn mortal(&self, history: &History) -> BTreeSet<Key> {
+    fn mortal(&self, history: &History, dumps: &[Dump]) -> BTreeSet<Key> {
         let lived = |step: &&workload::Step| matches!(step.action, workload::Action::Put { ttl_ms, .. } if ttl_ms > 0);
         let steps = self.plan.clients.iter().flatten().filter(lived);
         let written: BTreeSet<&Key> = history
@@ -425,7 +432,10 @@ impl<'a> Course<'a> {
             .filter(|op| matches!(op.content, Content::Value(_)))
             .map(|op| &op.key)
             .collect();
-        steps.map(|step| &self.keys[step.key]).filter(|key| written.contains(key)).cloned().collect()
+        let stored = dumps.iter().flat_map(|dump| &dump.data);
+        let leases = stored.filter(|(key, record)| is_redis_key(key) && record.expires_ms().is_some());
+        let keys = steps.map(|step| &self.keys[step.key]).filter(|key| written.contains(key));
+        keys.chain(leases.map(|(key, _)| key)).cloned().collect()
     }
 
     /// Whether all wall clocks are right within a second during the whole run.

@@ -1,11 +1,13 @@
 //! [`SimEnv`]: the world as one shard of a node sees it, from one start of its host to the end. After that end every
 //! call does nothing, so that tasks which are being dropped can do no harm.
 
+use crate::armed;
 use crate::coverage;
 use crate::engine::SimEngine;
 use crate::executor::Owner;
 use crate::timer::Sleep;
 use crate::world::{World, host_of, name, node_id};
+use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_node::env::Task;
 use gramme_node::{Event, Fact, Mono, Probe, Runtime};
@@ -113,8 +115,14 @@ impl Runtime for SimEnv {
         }
     }
 
+    /// The thread shares nothing with the world but a channel, and its shard blocks until it sends on that.
     fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {
-        std::thread::spawn(work);
+        armed::exempt(|| std::thread::Builder::new().spawn(work)).expect("the system has a thread to spare");
+    }
+
+    fn publish(&self, channel: &Bytes, message: &Bytes) {
+        let (channel, message) = (String::from_utf8_lossy(channel), String::from_utf8_lossy(message));
+        self.world.published.borrow_mut().push(format!("{channel} {message}"));
     }
 
     fn engine(&self) -> &dyn AnyEngine {

@@ -5,6 +5,7 @@
 
 use crate::evidence::describe;
 use crate::queue::QueueOp;
+use crate::redis::RedisHistory;
 use crate::watcher::IdleWatch;
 use bytes::Bytes;
 use gramme_core::collection::Edit;
@@ -29,6 +30,8 @@ pub struct History {
     pub queue: Vec<QueueOp>,
     /// Watches that saw no change, in the order in which they ended.
     pub idle_watches: Vec<IdleWatch>,
+    /// What the Redis clients did, if the run had any.
+    pub redis: Option<RedisHistory>,
     /// When the cluster had converged. Reads that begin later must not show older states.
     pub converged_at: u64,
 }
@@ -36,7 +39,17 @@ pub struct History {
 impl Default for History {
     fn default() -> History {
         let (puts, gets, lists, fields, additions, queue, idle_watches) = Default::default();
-        History { puts, gets, lists, fields, additions, queue, idle_watches, converged_at: u64::MAX }
+        History {
+            puts,
+            gets,
+            lists,
+            fields,
+            additions,
+            queue,
+            idle_watches,
+            redis: None,
+            converged_at: u64::MAX,
+        }
     }
 }
 
@@ -293,6 +306,9 @@ impl History {
             let when = span(op.invoked, op.returned);
             told.push((op.invoked, format!("{when} {}", crate::check::queue::describe(op))));
         }
+        for operation in self.redis.iter().flat_map(RedisHistory::operations) {
+            told.push((operation.invoked * 1000, format!("Redis {operation}")));
+        }
         told.sort();
         told.into_iter().map(|(_, line)| line).collect()
     }
@@ -304,7 +320,9 @@ impl History {
         let puts = self.puts.iter().filter(is_answered).count();
         let gets = self.gets.iter().filter(|op| op.found.is_some()).count();
         let lists = self.lists.iter().filter(|op| op.entries.is_some()).count();
-        (self.puts.len() + self.gets.len() + self.lists.len(), puts + gets + lists)
+        let redis = || self.redis.iter().flat_map(RedisHistory::operations);
+        let all = self.puts.len() + self.gets.len() + self.lists.len() + redis().count();
+        (all, puts + gets + lists + redis().filter(|operation| !operation.has_failed()).count())
     }
 }
 

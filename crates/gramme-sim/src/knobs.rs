@@ -5,6 +5,7 @@
 
 use crate::disk::DiskProfile;
 use crate::net::NetProfile;
+use crate::redis::RedisKnobs;
 use crate::rng::Rng;
 use crate::workload::Mix;
 use gramme_core::limits::{AUDIT_MS, SCRUB_MS};
@@ -116,6 +117,9 @@ pub struct Knobs {
     /// Whether a client waits for changes of the keys.
     #[serde(default)]
     pub watches: bool,
+    /// The Redis clients, which only scenarios have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redis: Option<RedisKnobs>,
 }
 
 /// What makes the homes of a key equal after the faults.
@@ -225,6 +229,7 @@ impl Knobs {
                 base_us: rng.pick(&[50, 200, 1000]),
                 jitter_us: rng.pick(&[50, 500, 3000]),
                 straggler_permille: rng.pick(&[0, 1, 8]),
+                closes_in_order: false,
             },
             disk: DiskProfile {
                 sync_us: rng.pick(&[50, 500, 4000, 15_000]),
@@ -261,6 +266,7 @@ impl Knobs {
             queue_clients: 0,
             queue_is_stream: false,
             watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
+            redis: None,
         };
         knobs.draw_ring(seed, loses);
         knobs.draw_fields(seed);

@@ -4,7 +4,7 @@
 //!
 //! Reading order: [`rng`] and [`log`]; [`executor`], [`timer`] and [`clock`]; [`net`] and [`disk`], which only decide;
 //! [`world`], which has the main loop; [`mod@env`] and [`engine`], through which a node sees the world; [`knobs`],
-//! [`nemesis`] and [`workload`], which draw a run; [`cluster`], [`client`], [`counter`], [`fields`], [`queue`] and
+//! [`nemesis`] and [`workload`], which draw a run; [`cluster`], [`client`], [`counter`], [`fields`], [`queue`], [`redis`] and
 //! [`watcher`], which act; [`history`], [`evidence`]
 //! and [`check`], which judge, also for real processes; [`run`] and [`course`], which carry out one run. [`model`]
 //! tests the versioning rules alone; [`placement`] and [`balance`] repeat Figures 8 and 6 of the paper, and [`cost`] serves a profiler.
@@ -45,6 +45,7 @@ pub mod placement;
 #[cfg(planted)]
 pub mod planted;
 pub mod queue;
+pub mod redis;
 pub mod regression;
 pub mod rng;
 pub mod run;

@@ -57,7 +57,7 @@ enum Command {
     },
     /// Run scenarios by id, each with its own faults and rules.
     Scenario {
-        /// A scenario's id, such as D5, or `all`; without one, the command lists them
+        /// A scenario's id, such as D5, a family such as `redis`, or `all`; without one, the command lists them
         id: Option<String>,
         /// How many seeds to run of each scenario
         #[arg(long, default_value_t = 50)]
@@ -370,7 +370,7 @@ fn run_scenarios(id: Option<&str>, seeds: Seeds) -> bool {
     };
     let wanted: Vec<Scenario> = match id {
         "all" => scenarios::ALL.to_vec(),
-        id => Scenario::of(id).into_iter().collect(),
+        id => Scenario::family(id),
     };
     if wanted.is_empty() {
         eprintln!("there is no scenario {id}: `gramme-sim scenario` lists them");
@@ -397,13 +397,18 @@ fn run_scenario(scenario: &Scenario, seeds: Seeds) -> bool {
         outcome.most.1
     );
     unseen.iter().for_each(|what| println!("  never seen: {what}"));
+    if let Some((event, per_thousand)) = scenario.rare {
+        let count = outcome.counts.get(event).unwrap_or(&0);
+        println!("  {event}: {count} times; allowed in a thousand runs: {per_thousand}");
+    }
     for failed in outcome.failed.iter().take(3) {
         let violation = &failed.violations[0];
         println!("  seed {}: {}: {}", failed.seed, violation.rule, violation.text);
         let (id, seed) = (scenario.id, failed.seed);
         println!("  again: {AGAIN} --scenario {id} --seed {seed} --log");
     }
-    outcome.failed.is_empty() && !outcome.is_vacuous() && unseen.is_empty()
+    let is_rare = scenario.too_frequent(outcome.runs, &outcome.counts).is_none();
+    outcome.failed.is_empty() && !outcome.is_vacuous() && unseen.is_empty() && is_rare
 }
 
 /// An additional checker for the runs of a scenario.

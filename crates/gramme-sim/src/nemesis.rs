@@ -22,6 +22,8 @@ pub struct Timed {
 pub enum Fault {
     /// The process of a host is killed.
     Crash { host: usize },
+    /// The last frames from a process that is about to be killed never leave its buffers.
+    LoseUnsent { from: usize, to: usize },
     /// A host loses power: its unsynced batches may be lost, and its peers notice only that it is silent.
     PowerOff {
         /// The host that loses power.

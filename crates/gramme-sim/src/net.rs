@@ -20,6 +20,16 @@ pub struct NetProfile {
     pub jitter_us: u64,
     /// How many frames of a thousand are late by up to `STRAGGLER_US`.
     pub straggler_permille: u32,
+    /// Whether the peers of a killed process get all its frames before they notice its end, as over TCP.
+    #[serde(default)]
+    pub closes_in_order: bool,
+}
+
+impl NetProfile {
+    /// Returns the longest latency of a frame that is no straggler, in microseconds.
+    pub fn latency_max_us(&self) -> u64 {
+        self.base_us + 4 * self.jitter_us.max(1)
+    }
 }
 
 /// The faults of the whole network that are in effect.
@@ -281,7 +291,10 @@ impl Net {
             let Pair { number, believed, .. } = self.pairs[at];
             if believed[side(peer, host)] {
                 let heard = !silently && !self.is_cut(host, peer);
-                let delay = if heard { self.delay(host, peer) } else { self.silence() };
+                let mut delay = if heard { self.delay(host, peer) } else { self.silence() };
+                if self.profile.closes_in_order {
+                    delay = delay.max(self.profile.latency_max_us() * 1000 + 1);
+                }
                 consequences.later.push((delay, Later::Notice { host: peer, peer: host, number }));
             }
         }
@@ -314,6 +327,11 @@ impl Net {
         self.cut.fill(false);
         self.slow.fill(1);
         self.weather = Weather::default();
+    }
+
+    /// Lets no further frame be late.
+    pub fn end_stragglers(&mut self) {
+        self.profile.straggler_permille = 0;
     }
 
     /// Changes the faults of the whole network.
@@ -354,6 +372,11 @@ impl Net {
         }
     }
 
+    /// Whether frames pass between two hosts in both directions.
+    pub fn is_open(&self, a: usize, b: usize) -> bool {
+        !self.is_cut(a, b) && !self.is_cut(b, a)
+    }
+
     fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cut[from * self.hosts + to]
     }
@@ -381,7 +404,11 @@ mod tests {
     use super::*;
 
     fn net() -> Net {
-        Net::new(1, 3, NetProfile { base_us: 100, jitter_us: 50, straggler_permille: 0 })
+        Net::new(
+            1,
+            3,
+            NetProfile { base_us: 100, jitter_us: 50, straggler_permille: 0, closes_in_order: false },
+        )
     }
 
     #[test]

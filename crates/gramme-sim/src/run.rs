@@ -132,7 +132,8 @@ impl Plan {
         violations.extend(self.false_alarms(&world));
         let (polls, events) = (world.polls(), world.events());
         let ring = if knobs.spares > 0 { POLLS_MAX } else { 0 };
-        let longer = (knobs.linger_ms + knobs.length_ms) / 1_000 * PER_SECOND_MAX + ring;
+        let redis = knobs.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
+        let longer = (knobs.linger_ms + knobs.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis;
         let (polls_max, events_max) = (POLLS_MAX + longer, EVENTS_MAX + longer);
         if polls > polls_max || events > events_max {
             let text = format!(
@@ -144,6 +145,10 @@ impl Plan {
         let operations = history.map(|history| history.ratio()).unwrap_or_default();
         let story = history.filter(|_| is_told).map(|history| history.story()).unwrap_or_default();
         let converged_ms = ended.as_ref().and_then(|(_, facts)| facts.converged_ms);
+        if let Some(redis) = history.and_then(|history| history.redis.as_ref()) {
+            let torn = check::redis::with_faults(redis).torn;
+            world.log.borrow_mut().count_many(check::redis::TORN, torn as u64);
+        }
         world.count_bites();
         drop(course);
         world.end();
@@ -187,7 +192,7 @@ fn vacuity(plan: &Plan, (all, answered): (usize, usize)) -> Option<String> {
 fn harmless(plan: &Plan, counts: &BTreeMap<&'static str, u64>) -> Option<String> {
     let kinds: BTreeSet<&str> = plan.faults.iter().filter_map(|timed| timed.fault.kind()).collect();
     let idle: Vec<&str> = kinds.iter().copied().filter(|kind| !counts.contains_key(kind)).collect();
-    (idle.len() * 2 > kinds.len() || kinds.is_empty())
+    (idle.len() * 2 > kinds.len() || kinds.is_empty() && plan.knobs.redis.is_none())
         .then(|| format!("of {} kinds of faults these took no effect: {}", kinds.len(), idle.join(", ")))
 }
 
@@ -198,5 +203,7 @@ pub const POLLS_MAX: u64 = 250_000;
 pub const EVENTS_MAX: u64 = 150_000;
 /// How many more polls and events are allowed for each second that the run is meant to last.
 pub const PER_SECOND_MAX: u64 = 1_000;
+/// How many more are allowed for each request of a Redis client.
+const PER_REDIS_REQUEST_MAX: u64 = 300;
 /// In plans with more faults than this, fewer operations must be answered.
 const HEAVY_FAULTS: usize = 12;

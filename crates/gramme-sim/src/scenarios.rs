@@ -1,8 +1,9 @@
-//! The scenarios by id: D1 to D24, and some for bugs of Riak that those do not cover. A scenario fixes the kind of
+//! The scenarios by id: D1 to D24, some for bugs of Riak, and some with Redis clients. A scenario fixes the kind of
 //! cluster, the faults and the steps of the clients, and may demand more than the rules that hold for every run. Its
 //! runs have ordinary plans, which can be shrunk, kept and replayed. `docs/simulator.md` lists the scenarios.
 
 mod load;
+mod redis;
 mod ring;
 
 use crate::course::Facts;
@@ -14,6 +15,7 @@ use crate::run::Plan;
 use crate::script::Script;
 use crate::workload::{self, Action, Mix, Step};
 use gramme_core::Outcome;
+use std::collections::BTreeMap;
 
 #[derive(Clone, Copy)]
 pub struct Scenario {
@@ -29,6 +31,8 @@ pub struct Scenario {
     pub also: fn(&Evidence, &Facts) -> Vec<Violation>,
     /// The events that a batch of [`BATCH`] runs or more must have met; otherwise it proves nothing.
     pub must: &'static [&'static str],
+    /// An event that the promises allow but that must be rare, and how often it may happen in a thousand runs.
+    pub rare: Option<(&'static str, u64)>,
 }
 
 /// A batch of this many runs must have met the events that the scenario is about.
@@ -38,6 +42,21 @@ impl Scenario {
     /// Returns the scenario with this id, in upper or lower case.
     pub fn of(id: &str) -> Option<Scenario> {
         ALL.into_iter().find(|scenario| scenario.id.eq_ignore_ascii_case(id))
+    }
+
+    /// Returns the scenario with this id, or all whose ids begin with it and a hyphen.
+    pub fn family(id: &str) -> Vec<Scenario> {
+        let is_member =
+            |scenario: &Scenario| scenario.id.split_once('-').is_some_and(|(family, _)| family == id);
+        Scenario::of(id)
+            .map_or_else(|| ALL.into_iter().filter(is_member).collect(), |scenario| vec![scenario])
+    }
+
+    /// Returns the scenario's rare event and its count, if that is too high for a batch of this size.
+    pub fn too_frequent(&self, runs: u64, counts: &BTreeMap<&str, u64>) -> Option<(&'static str, u64)> {
+        let (event, per_thousand) = self.rare?;
+        let count = *counts.get(event)?;
+        (count > (runs * per_thousand).div_ceil(1000)).then_some((event, count))
     }
 
     pub fn plan(&self, seed: u64) -> Plan {
@@ -88,11 +107,20 @@ fn standard(knobs: &mut Knobs) {
 }
 
 const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)) -> Scenario {
-    Scenario { id, about, set: |_, _| {}, faults, shape: |_, _| {}, also: |_, _| Vec::new(), must: &[] }
+    Scenario {
+        id,
+        about,
+        set: |_, _| {},
+        faults,
+        shape: |_, _| {},
+        also: |_, _| Vec::new(),
+        must: &[],
+        rare: None,
+    }
 }
 
 /// Every scenario, in order of id.
-pub const ALL: [Scenario; 38] = [
+pub const ALL: [Scenario; 49] = [
     scenario("D1", "halves, a lonely node, a bridge, one-way cuts, one after the other", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -385,6 +413,17 @@ pub const ALL: [Scenario; 38] = [
     ring::LOST_RETURNS,
     load::BULK,
     load::BULK_AWAY,
+    redis::HEALTHY,
+    redis::STRINGS,
+    redis::SLOW,
+    redis::RING,
+    redis::RETURN,
+    redis::RESTART,
+    redis::ECHO,
+    redis::KILL,
+    redis::POWER,
+    redis::SPLIT,
+    redis::FAULTS,
 ];
 
 /// Returns a violation unless at least `percent` of a hundred writes of clients were acknowledged.

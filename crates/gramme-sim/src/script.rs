@@ -14,6 +14,8 @@ pub struct Script {
     pub hosts: usize,
     /// How long clients work, in milliseconds.
     pub length_ms: u64,
+    /// The options of the run.
+    pub knobs: Knobs,
     zones: usize,
     faults: Vec<Timed>,
 }
@@ -25,6 +27,7 @@ impl Script {
             rng: Rng::stream(seed, "scenario", 0),
             hosts: knobs.machines(),
             length_ms: knobs.length_ms,
+            knobs: knobs.clone(),
             zones: knobs.zones.max(1),
             faults: Vec::new(),
         }

@@ -2,6 +2,7 @@
 //! still broken. Every part of a plan can be run as a plan.
 
 use crate::log::Trace;
+use crate::redis::RedisKnobs;
 use crate::run::Plan;
 
 #[derive(Clone, Debug)]
@@ -28,6 +29,7 @@ pub fn shrink(plan: &Plan, budget: u64, progress: impl Fn(&Plan, u64)) -> Option
         progress(&it.best, it.runs);
         it.drop_clients();
         it.drop_steps();
+        it.drop_redis_requests();
         progress(&it.best, it.runs);
         if size(&it.best) == before || it.runs >= it.budget {
             break;
@@ -115,6 +117,22 @@ impl Shrinking {
         }
     }
 
+    fn drop_redis_requests(&mut self) {
+        let smaller: [fn(&mut RedisKnobs); 4] = [
+            |redis| redis.until_ms = redis.from_ms + (redis.until_ms - redis.from_ms).div_ceil(2),
+            |redis| redis.burst = redis.burst.div_ceil(2),
+            |redis| redis.clients = (redis.clients - 1).max(1),
+            |redis| redis.mixes.truncate(1),
+        ];
+        for reduce in smaller {
+            let mut plan = self.best.clone();
+            plan.knobs.redis.iter_mut().for_each(reduce);
+            if plan != self.best {
+                self.attempt(plan);
+            }
+        }
+    }
+
     /// Removes stragglers, waiting reads and wrong clocks, if the failure does not need them.
     fn calm_weather(&mut self) {
         let calmer: [fn(&mut Plan); 4] = [
@@ -134,5 +152,6 @@ impl Shrinking {
 }
 
 fn size(plan: &Plan) -> usize {
-    plan.faults.len() + plan.clients.iter().map(Vec::len).sum::<usize>()
+    let redis = plan.knobs.redis.as_ref().map_or(0, RedisKnobs::requests_max) as usize;
+    plan.faults.len() + plan.clients.iter().map(Vec::len).sum::<usize>() + redis
 }

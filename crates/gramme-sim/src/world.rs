@@ -59,6 +59,8 @@ pub struct World {
     pub(crate) hosts: RefCell<Vec<Host>>,
     pub(crate) net: RefCell<Net>,
     pub log: RefCell<Log>,
+    /// The channel and the text of each message that a script has published, with a space between them.
+    pub(crate) published: RefCell<Vec<String>>,
     trouble: RefCell<Option<Trouble>>,
     events: Cell<u64>,
     seed: u64,
@@ -81,6 +83,8 @@ pub(crate) struct Host {
     pub(crate) frozen: bool,
     /// Whether the host accepts connections from peers and clients.
     pub(crate) listening: bool,
+    /// Whether the process has ended while the machine runs on, so that its port refuses connections.
+    refuses: bool,
     /// Whether the node has reported that its store takes no more writes.
     pub(crate) broken: bool,
     pub(crate) clock: HostClock,
@@ -113,6 +117,7 @@ impl World {
             up: false,
             frozen: false,
             listening: false,
+            refuses: false,
             broken: false,
             clock: HostClock::default(),
             disk: Disk::new(seed, at, disk.clone()),
@@ -128,6 +133,7 @@ impl World {
             hosts: RefCell::new((0..hosts).map(host).collect()),
             net: RefCell::new(Net::new(seed, hosts, net)),
             log: RefCell::new(Log::new(trace)),
+            published: RefCell::default(),
             trouble: RefCell::new(None),
             events: Cell::new(0),
             seed,
@@ -416,6 +422,13 @@ impl World {
             self.note("link", host as u64, 0, || format!("{}: {event:?}", name(host)));
             let Some(boot) = self.boot_of(host) else { continue };
             (0..self.shards).for_each(|shard| self.tell(host, boot, shard, event.clone()));
+            if let Told::Down(_, peer) = told
+                && self.hosts.borrow()[peer].refuses
+                && self.net.borrow().is_open(host, peer)
+            {
+                let stopped = || Fact::Stopped(node_id(peer));
+                (0..self.shards).for_each(|shard| self.tell_later(REDIAL_NS, host, boot, shard, stopped()));
+            }
         }
         for (delay, later) in consequences.later {
             self.at(delay, Happening::Net(later));
@@ -476,6 +489,8 @@ fn decode(frame: Bytes) -> Result<Message, gramme_wire::WireError> {
     }
 }
 
+/// The time from the end of a connection until a host has dialed again, and has found the port closed.
+const REDIAL_NS: u64 = 40_000_000;
 /// The most polls at one instant, more than any run needs. A task that keeps waking itself would otherwise stop the
 /// clock.
 const POLLS_PER_INSTANT_MAX: u32 = 50_000;

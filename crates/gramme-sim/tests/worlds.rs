@@ -28,7 +28,7 @@ fn world(seed: u64, hosts: usize, shards: usize) -> Rc<World> {
         schedule: seed,
         hosts,
         shards,
-        net: NetProfile { base_us: 200, jitter_us: 100, straggler_permille: 0 },
+        net: NetProfile { base_us: 200, jitter_us: 100, straggler_permille: 0, closes_in_order: false },
         disk: DiskProfile {
             sync_us: 500,
             read_waits_permille: 300,

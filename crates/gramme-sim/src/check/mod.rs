@@ -12,6 +12,7 @@ pub mod lists;
 pub mod no_loss;
 pub mod phantom;
 pub mod queue;
+pub mod redis;
 pub mod resurrection;
 pub mod ring;
 pub mod sessions;
@@ -27,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns all violations of all rules.
 pub fn all(evidence: &Evidence) -> Vec<Violation> {
-    let checks: [fn(&Evidence) -> Vec<Violation>; 18] = [
+    let checks: [fn(&Evidence) -> Vec<Violation>; 19] = [
         ring::check,
         no_loss::check,
         coverage::check,
@@ -46,6 +47,7 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
         conditions::check,
         queue::check,
         watches::check,
+        redis::check,
     ];
     let violations = checks.into_iter().flat_map(|check| check(evidence));
     violations

@@ -8,6 +8,7 @@ use crate::evidence::{Evidence, Violation};
 use crate::fields::hash;
 use crate::history::PutOp;
 use crate::queue::queue_key;
+use crate::redis::is_redis_key;
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::record::Content;
 use gramme_core::{Key, Record, RequestId, Sibling, Stamp};
@@ -23,17 +24,15 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         evidence.history.puts.iter().map(|op| (op.request, op)).collect();
     let known = Known { known, burials: Burials::of(evidence) };
     let mut violations = Vec::new();
-    // The changes of the hash, the counter and the queue are no puts, and have rules of their own.
-    let of_puts = evidence
-        .observations()
-        .into_iter()
-        .filter(|(_, key, _)| ![hash(), counter_key(), queue_key()].contains(key));
+    // The hash, the counter, the queue and the keys of Redis clients have checkers of their own.
+    let is_of_puts = |key: &Key| ![hash(), counter_key(), queue_key()].contains(key) && !is_redis_key(key);
+    let of_puts = evidence.observations().into_iter().filter(|(_, key, _)| is_of_puts(key));
     for (place, key, record) in of_puts {
         violations.extend(judge(&known, &place, key, record, true));
     }
     for list in &evidence.history.lists {
         for (key, record) in list.entries.iter().flatten() {
-            if let Ok(key) = Key::new(&list.bucket, key) {
+            if let Some(key) = Key::new(&list.bucket, key).ok().filter(|key| !is_redis_key(key)) {
                 let place = format!("a list at {} ms", list.returned / 1_000_000);
                 violations.extend(judge(&known, &place, &key, record, list.values));
             }

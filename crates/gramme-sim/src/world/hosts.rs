@@ -27,6 +27,7 @@ impl World {
             let it = &mut hosts[host];
             it.boot += 1;
             (it.up, it.frozen, it.listening, it.broken) = (true, false, false, false);
+            it.refuses = false;
             it.clock.start(self.now());
             let (boot, shards) = (it.boot, self.shards);
             let stream = |shard| ((host as u64) << 48) | ((shard as u64) << 32) | u64::from(boot);
@@ -59,7 +60,7 @@ impl World {
             if !it.up {
                 return;
             }
-            (it.up, it.frozen) = (false, false);
+            (it.up, it.frozen, it.refuses) = (false, false, !silently);
             it.parked.clear();
             (it.boot, it.disk.crash(silently), std::mem::take(&mut it.shards))
         };
@@ -69,6 +70,11 @@ impl World {
         drop((tasks, answers, shards));
         let consequences = self.net.borrow_mut().stopped(host, silently);
         self.follow(consequences);
+    }
+
+    /// Loses the last frames from one host to another, as if they were still in the buffers of a process that dies.
+    pub fn lose_unsent(&self, from: usize, to: usize) {
+        self.agenda.borrow_mut().drop_last_frames(from, to);
     }
 
     /// Stops polling the tasks of a host. Messages to it wait.

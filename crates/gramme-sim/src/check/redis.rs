@@ -1,0 +1,82 @@
+//! While nodes can reach each other, Redis clients see one Redis and no request fails. With faults the weaker rules of
+//! [`check_with_faults`] hold, and afterwards the strict ones again. A script's message is published once, if its
+//! writes count. No lock is left.
+
+use crate::evidence::{Evidence, Violation};
+use crate::redis::RedisHistory;
+use gramme_check::redis::{
+    Operation, Reply, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The name under which a run counts transactions that failed and took effect in part.
+pub const TORN: &str = "torn transaction";
+
+pub fn check(evidence: &Evidence) -> Vec<Violation> {
+    let Some(history) = &evidence.history.redis else { return Vec::new() };
+    let RedisHistory { work, final_reads, afterwards, .. } = history;
+    let healthy = match history.is_healthy {
+        true => [&work.operations[..], &final_reads.operations].concat(),
+        false => afterwards.operations.clone(),
+    };
+    let strict = check_strict(&healthy, history.clock_error_us.unwrap_or(0));
+    let mut violations = Vec::new();
+    let mut report = |rule, text: String| violations.push(Violation::new(rule, text));
+    strict.anomalies.iter().for_each(|anomaly| report("redis order", anomaly.description.clone()));
+    strict
+        .undecided
+        .iter()
+        .for_each(|group| report("effort", format!("the search for an order of {group} gave up")));
+    with_faults(history).anomalies.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
+    if !evidence.claims.disk_lost && !evidence.claims.node_lost {
+        let lost = check_reads_durable(&work.operations, &final_reads.operations);
+        lost.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
+    }
+    let phases = [work, final_reads, afterwards].into_iter().skip(usize::from(!history.is_healthy));
+    for failure in phases.flat_map(|phase| phase.failures.first()) {
+        report("redis failure", format!("a request failed in a healthy cluster: {failure}"));
+    }
+    wrong_message(history).into_iter().for_each(|text| report("redis publish", text));
+    history.locks_left.iter().for_each(|text| report("locks left", text.clone()));
+    violations
+}
+
+/// Returns the verdict of the rules that hold in every run.
+pub fn with_faults(history: &RedisHistory) -> Verdict {
+    let clock_error = history.clock_error_us.unwrap_or(u64::MAX);
+    check_with_faults(&history.work.operations, &history.final_reads.operations, clock_error)
+}
+
+/// Compares the messages of [`Script::Announce`], a token and a number each, with the replies of its runs.
+fn wrong_message(history: &RedisHistory) -> Option<String> {
+    let mut runs: BTreeMap<String, &Operation> = BTreeMap::new();
+    for operation in history.operations() {
+        if let [words] = operation.request.commands()
+            && let [_, text, _, channel, token, _] = &words[..]
+            && text == Script::Announce.text()
+        {
+            runs.insert(format!("{channel} {token}"), operation);
+        }
+    }
+    let mut published = BTreeSet::new();
+    for message in &history.published {
+        let parts = message.rsplit_once(' ').and_then(|(run, number)| Some((run, *runs.get(run)?, number)));
+        let Some((run, operation, number)) = parts else {
+            return Some(format!("nobody published {message:?}"));
+        };
+        let is_right = match &operation.replies[0] {
+            Reply::Integer(reply) => reply.to_string() == number,
+            reply => *reply == Reply::MaybeApplied,
+        };
+        if !is_right || !published.insert(run) {
+            return Some(format!(
+                "{message:?} is published twice, or by a run that did not count:\n  {operation}"
+            ));
+        }
+    }
+    let is_due = |operation: &Operation| history.is_healthy && !operation.has_failed();
+    let unpublished =
+        runs.iter().find(|(run, operation)| is_due(operation) && !published.contains(run.as_str()));
+    unpublished
+        .map(|(_, operation)| format!("the message of this script was never published:\n  {operation}"))
+}

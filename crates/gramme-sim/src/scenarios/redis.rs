@@ -1,0 +1,222 @@
+//! Scenarios with concurrent Redis clients. Up to `redis-echo` they are healthy: nodes can reach each other throughout.
+
+use super::{BEGIN_MS, Scenario, scenario};
+use crate::admin::Order;
+use crate::check::redis::TORN;
+use crate::knobs::{Class, Healer, Knobs};
+use crate::nemesis::{self, Fault};
+use crate::redis::RedisKnobs;
+use crate::rng::Rng;
+use crate::script::Script;
+use gramme_check::redis::Mix;
+
+pub(super) const HEALTHY: Scenario = Scenario {
+    set: |knobs, rng| healthy(knobs, rng, 2_000, 250),
+    must: &["round wounded", "round ran again"],
+    ..scenario("redis-healthy", "Redis clients at all nodes race for a few keys", hiccups)
+};
+
+pub(super) const STRINGS: Scenario = Scenario {
+    set: |knobs, rng| {
+        healthy(knobs, rng, 2_000, 500);
+        (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
+        redis(knobs).set_mixes(&[Mix::Registers]);
+    },
+    ..scenario("redis-strings", "plain GET and SET race with transactions whose messages are late", |s| {
+        s.at(BEGIN_MS, Fault::Hold { permille: 100, up_to_ms: HICCUP_MS });
+    })
+};
+
+pub(super) const SLOW: Scenario = Scenario {
+    set: |knobs, rng| {
+        healthy(knobs, rng, 2_000, 150);
+        redis(knobs).set_mixes(&[Mix::SlowScript]);
+    },
+    must: &["round on thread"],
+    ..scenario("redis-slow", "a slow script competes with short commands for its keys", hiccups)
+};
+
+pub(super) const RING: Scenario = Scenario {
+    set: |knobs, rng| {
+        healthy(knobs, rng, 4_500, 700);
+        knobs.spares = 2;
+        knobs.grow_machines(rng);
+    },
+    must: &["ring committed", "home came", "home left"],
+    ..scenario("redis-ring", "members join, leave and change their weight under Redis clients", |s| {
+        hiccups(s);
+        let (spare, member) = (s.knobs.hosts, s.rng.index(s.knobs.hosts));
+        let admin = (member + 1) % s.knobs.hosts;
+        let first = match s.rng.below(3) {
+            0 => vec![Order::Join { node: spare, weight: 3 }, Order::Join { node: spare + 1, weight: 2 }],
+            1 => vec![Order::Join { node: spare, weight: 1 }, Order::Leave { node: member }],
+            _ => vec![Order::Replace { old: member, new: spare, force: true }],
+        };
+        s.change(BEGIN_MS, admin, &first);
+        let later = s.rng.between(1_500, 3_000);
+        s.change(later, admin, &[Order::Weight { node: admin, weight: 4 }]);
+    })
+};
+
+pub(super) const RETURN: Scenario = Scenario {
+    set: |knobs, rng| {
+        healthy(knobs, rng, 2_000, 400);
+        (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
+        redis(knobs).from_ms = RETURN_LOAD_MS;
+    },
+    must: &["took over"],
+    ..scenario("redis-return", "a node that was down returns under Redis clients", |s| {
+        hiccups(s);
+        let host = s.host();
+        let redis = redis(&mut s.knobs).clone();
+        // The node starts shortly before a burst, so that it connects to its peers under load.
+        let bursts = (redis.until_ms - redis.from_ms) / redis.period_ms;
+        let at = redis.from_ms + s.rng.between(1, bursts) * redis.period_ms - s.rng.below(100);
+        s.at(BEGIN_MS, Fault::Crash { host });
+        s.at(at, Fault::Start { host });
+    })
+};
+
+pub(super) const RESTART: Scenario = Scenario {
+    set: |knobs, rng| {
+        healthy(knobs, rng, 2_000, 400);
+        (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
+    },
+    must: &["drained"],
+    ..scenario("redis-restart", "a node stops gracefully under Redis clients, and starts again", |s| {
+        hiccups(s);
+        let host = s.host();
+        let redis = redis(&mut s.knobs).clone();
+        let at = redis.from_ms + s.rng.between(1, 2) * redis.period_ms + s.rng.below(20);
+        s.at(at, Fault::Drain { host });
+    })
+};
+
+pub(super) const ECHO: Scenario = Scenario {
+    set: |knobs, rng| healthy(knobs, rng, 2_000, 250),
+    must: &["fault: duplicate"],
+    ..scenario("redis-echo", "messages between nodes arrive twice under Redis clients", |s| {
+        let permille = s.rng.pick(&[30, 300]);
+        s.at(BEGIN_MS, Fault::Duplicate { permille });
+    })
+};
+
+pub(super) const KILL: Scenario = Scenario {
+    set: one_burst,
+    must: &["change sent again", "kept change sent"],
+    rare: Some((TORN, 1)),
+    ..scenario("redis-kill", "one process is killed in the middle of Redis transactions", |s| {
+        let (host, at) = (s.host(), within_burst(s));
+        for to in 0..s.hosts {
+            if s.rng.chance(500) {
+                s.at(at, Fault::LoseUnsent { from: host, to });
+            }
+        }
+        s.at(at, Fault::Crash { host });
+        s.at(at + 1_500, Fault::Start { host });
+    })
+};
+
+pub(super) const POWER: Scenario = Scenario {
+    set: one_burst,
+    ..scenario("redis-power", "all nodes lose power in the middle of Redis transactions", |s| {
+        let at = within_burst(s);
+        s.at(at, Fault::PowerLoss);
+        (0..s.hosts).for_each(|host| s.at(at + 50, Fault::Start { host }));
+    })
+};
+
+pub(super) const SPLIT: Scenario = Scenario {
+    set: |knobs, rng| {
+        one_burst(knobs, rng);
+        // With W=1 the lone node goes on acknowledging writes.
+        (knobs.r, knobs.w) = rng.pick(&[(0, 0), (1, 1)]);
+        knobs.length_ms = BURST_MS + 1_600;
+        (redis(knobs).until_ms, redis(knobs).burst) = (BURST_MS + 1_600, 8);
+    },
+    ..scenario("redis-split", "one node is cut off or frozen in the middle of Redis transactions", |s| {
+        let (host, at) = (s.host(), within_burst(s));
+        let span = at..at + s.rng.between(350, 1_000);
+        if s.rng.chance(500) { s.frozen(span, host) } else { s.cut_off(span, &[host], false) }
+    })
+};
+
+pub(super) const FAULTS: Scenario = Scenario {
+    set: |knobs, rng| {
+        *knobs = Knobs::draw(rng.draw());
+        // A node notices a damaged or missing element of a collection only when it reads all of them.
+        knobs.classes.retain(|class| !matches!(class, Class::Rot | Class::SilentLoss | Class::Lies));
+        knobs.classes.push(rng.pick(&[Class::Crash, Class::Cut, Class::Freeze]));
+        without_other_clients(knobs);
+        (knobs.healer, knobs.clients) = (Healer::Exchange, 1);
+        let redis = RedisKnobs::draw(rng, BEGIN_MS, knobs.length_ms, 400);
+        knobs.redis = Some(RedisKnobs { request_ms: knobs.request_ms, is_healthy: false, ..redis });
+    },
+    must: &["took over", "change fenced"],
+    ..scenario("redis-faults", "Redis clients under the faults and ring changes of an ordinary run", |s| {
+        for timed in nemesis::draw(s.rng.draw(), &s.knobs) {
+            s.at(timed.at_ms, timed.fault);
+        }
+    })
+};
+
+/// Sets a cluster in which R + W > N and no message is a straggler, with Redis clients alone.
+fn healthy(knobs: &mut Knobs, rng: &mut Rng, length_ms: u64, requests: usize) {
+    knobs.hosts = rng.pick(&[3, 3, 4, 5]);
+    knobs.zones = rng.pick(&[1, 3]);
+    (knobs.n, knobs.r, knobs.w) =
+        rng.pick(&[(3, 0, 0), (3, 0, 0), (3, 0, 0), (3, 1, 3), (3, 3, 1), (2, 0, 0), (1, 0, 0)]);
+    let offset_ms = rng.pick(&[1, 1, 10, 200]);
+    knobs.wall_offset_ms = (0..knobs.hosts).map(|_| rng.below(offset_ms) as i64).collect();
+    knobs.drift_ppm = (0..knobs.hosts).map(|_| rng.below(40) as i64 - 20).collect();
+    (knobs.net.straggler_permille, knobs.net.closes_in_order) = (0, true);
+    without_other_clients(knobs);
+    (knobs.length_ms, knobs.begin_unproven) = (length_ms, false);
+    knobs.request_ms = gramme_core::limits::REQUEST_MS;
+    knobs.redis = Some(RedisKnobs::draw(rng, BEGIN_MS, length_ms, requests));
+}
+
+/// Holds some messages back in most runs, for several round trips but too briefly for any timeout.
+fn hiccups(s: &mut Script) {
+    if s.rng.chance(600) {
+        let (permille, up_to_ms) = (s.rng.pick(&[20, 100]), s.rng.pick(&[HICCUP_MS / 4, HICCUP_MS]));
+        s.at(BEGIN_MS, Fault::Hold { permille, up_to_ms });
+    }
+}
+
+/// Sets clients that send one dense burst of writes whose loss or repetition shows.
+fn one_burst(knobs: &mut Knobs, rng: &mut Rng) {
+    healthy(knobs, rng, BURST_MS + 400, 0);
+    (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
+    let redis = redis(knobs);
+    redis.set_mixes(rng.pick(&[
+        &[Mix::Journal][..],
+        &[Mix::Journal, Mix::Counter],
+        &[Mix::Counter, Mix::Ledger],
+    ]));
+    (redis.clients, redis.burst, redis.think_us, redis.is_healthy) = (8, 16, 10, false);
+    (redis.from_ms, redis.period_ms) = (BURST_MS, 400);
+}
+
+/// Draws a time at which the first requests of that burst are in flight.
+fn within_burst(s: &mut Script) -> u64 {
+    // A request takes a few round trips and a sync.
+    let request_us = 6 * (s.knobs.net.base_us + s.knobs.net.jitter_us) + s.knobs.disk.sync_us;
+    BURST_MS + 1 + s.rng.between(request_us, 6 * request_us) / 1000
+}
+
+fn without_other_clients(knobs: &mut Knobs) {
+    (knobs.clients, knobs.fields_clients, knobs.counter_clients, knobs.queue_clients) = (0, 0, 0, 0);
+    knobs.watches = false;
+}
+
+fn redis(knobs: &mut Knobs) -> &mut RedisKnobs {
+    knobs.redis.as_mut().expect("the scenario has Redis clients")
+}
+
+/// The longest that a message is held back in a healthy run.
+const HICCUP_MS: u64 = 30;
+/// When the clients begin, after a node was killed: its peers have noticed by then.
+const RETURN_LOAD_MS: u64 = BEGIN_MS + 400;
+/// When the burst begins in which a fault strikes.
+const BURST_MS: u64 = 1_500;
