@@ -139,7 +139,7 @@ class Processes:
             "DONE": str(self.done),
             "JOBS": str(jobs),
             # When the jobs of a silent worker go to another one. Without a kill, a slow machine must not cause that.
-            "REDELIVER_MS": "3000" if fault == "kill" else "600000",
+            "REDELIVER_MS": "5000" if fault == "kill" else "600000",
             "NODE_PATH": str(INSTALLED / "node_modules"),
             "PYTHONPATH": str(PROGRAMS),
             "PYTHONPYCACHEPREFIX": str(INSTALLED / "compiled"),

@@ -4,8 +4,8 @@
     scripts/redis-load.py STOP_FILE PORT...
 
 Each client starts at another node and has keys of its own, so it knows each reply in advance. All clients also add to one counter and
-one list. If a connection breaks, or a node that starts says LOADING, the client goes on at the next node, with new keys. Any other
-error reply and any wrong reply is a failure: it is printed to stderr, and the exit code is 1.
+one list. If a connection breaks, its client goes on with new keys. Like a load balancer, it uses a node only once that answers a GET.
+After that, any error or wrong reply is a failure: it is printed to stderr, and the exit code is 1.
 """
 
 import itertools
@@ -58,6 +58,10 @@ def steps(prefix: str) -> Iterator[Step]:
 def use_connection(port: int, prefix: str, stop: Path, counts: Counts) -> None:
     """Sends commands until the run ends or one fails. Raises ConnectionError if the connection breaks."""
     redis = Redis(port)
+    try:
+        redis.ask("GET", "load:ready")
+    except local.Refused as error:
+        raise ConnectionRefusedError from error
     for command, expected in steps(prefix):
         if stop.exists():
             return
@@ -66,8 +70,6 @@ def use_connection(port: int, prefix: str, stop: Path, counts: Counts) -> None:
         try:
             reply = redis.ask(*command)
         except local.Refused as error:
-            if str(error).startswith("LOADING"):
-                raise ConnectionRefusedError from error
             reply = error
         counts.commands += 1
         if isinstance(reply, local.Refused) or expected not in (None, reply):

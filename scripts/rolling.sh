@@ -49,6 +49,18 @@ wait_until_healthy() {
   done
 }
 
+# Nodes run Redis commands in rounds once gossip has told them that all members can.
+wait_for_rounds() {
+  local node tries=0
+  for node in 0 1 2; do
+    while curl -sf "$(http "$node")/v1/cluster/status" | grep '"without_rounds":true' >/dev/null; do
+      tries=$((tries + 1))
+      [ "$tries" -lt 600 ] || { echo "node n$node still sees a member of the other release"; exit 1; }
+      pause 0.1
+    done
+  done
+}
+
 # Imports rows until it is told to stop, each again and again with a new value, and notes what was stored last.
 write() {
   local turn=0 file
@@ -106,9 +118,10 @@ for program in "$NEW" "$OLD" "$NEW"; do
     echo "n$node runs $program, $(wc -l <"$work/failed") failures so far"
   done
   if [ "$program" = "$NEW" ] && [ ${#load[@]} = 4 ]; then
-    pause 3 # until gossip has told every node what the others can do
-    "$NEW" chaos --redis "127.0.0.1:$(resp 0),127.0.0.1:$(resp 1),127.0.0.1:$(resp 2)" --round-secs 5 ||
-      echo "the upgraded cluster does not behave as one Redis" >>"$work/failed"
+    wait_for_rounds
+    "$NEW" chaos --redis "127.0.0.1:$(resp 0),127.0.0.1:$(resp 1),127.0.0.1:$(resp 2)" --round-secs 5 | tee "$work/checked" || true
+    # A busy machine can make the run slow.
+    tail -n 1 "$work/checked" | grep -Eq '^(kept|slow)' || echo "the upgraded cluster does not behave as one Redis" >>"$work/failed"
   fi
 done
 

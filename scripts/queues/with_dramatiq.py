@@ -28,7 +28,7 @@ def connect(first_node: int) -> Any:
     """Returns the actor `record` at the first node that answers. Its client sends no command twice."""
     while True:
         host, port = NODES[first_node % len(NODES)].split(":")
-        client = redis.Redis(host, int(port), retry=None)
+        client = redis.Redis(host, int(port), retry=None, socket_timeout=30)
         try:
             client.ping()
         except redis.RedisError:

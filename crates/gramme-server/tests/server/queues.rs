@@ -109,9 +109,16 @@ fn jobs_that_their_worker_has_not_read_come_back() {
         pushes.send(format!("*3\r\n$5\r\nRPUSH\r\n$4\r\njobs\r\n${}\r\n{job}\r\n", job.len()).as_bytes());
         pushes.hear();
     }
-    let mut worker = Redis::connect(cluster.resp(1));
-    worker.send(format!("BLMPOP 0 1 jobs LEFT COUNT {jobs}\r\n").as_bytes());
-    while pushes.ask("LLEN jobs") != ":0" {}
+    // On a busy machine so large a command can time out. The worker looks only at the first byte of the reply.
+    let worker = loop {
+        let socket = TcpStream::connect(cluster.resp(1)).unwrap();
+        Redis::over(&socket).send(format!("BLMPOP 0 1 jobs LEFT COUNT {jobs}\r\n").as_bytes());
+        let mut first = [0];
+        socket.peek(&mut first).unwrap();
+        if first != *b"-" {
+            break socket;
+        }
+    };
     drop(worker);
     assert_eq!(pushes.ask("BLPOP jobs 0"), format!("[jobs {job}]"));
     transcript(&mut pushes, &[("LLEN jobs", &format!(":{}", jobs - 1))]);
