@@ -1,8 +1,10 @@
 // Sends jobs with bee-queue (`node with_bee_queue.mjs send`), or runs them (`node with_bee_queue.mjs work`).
 // scripts/queues.py sets NODES, DONE, JOBS, REDELIVER_MS and NODE_PATH.
 
+import { once } from 'node:events';
 import { appendFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import { createConnection } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const Queue = createRequire(import.meta.url)('bee-queue');
@@ -11,23 +13,33 @@ const nodes = NODES.split(',');
 const SENDERS = 6;
 
 /**
+ * Returns whether a node answers PING.
+ * @param {string} address
+ */
+async function answers(address) {
+  const [host, port] = address.split(':');
+  const socket = createConnection(Number(port), host);
+  socket.write('PING\r\n');
+  const [reply] = await once(socket, 'data').catch(() => []);
+  socket.destroy();
+  return String(reply).startsWith('+');
+}
+
+/**
  * Returns the queue at the first node that answers. Its client sends no command twice.
  * @param {number} firstNode
  * @param {object} settings
  */
 async function connect(firstNode, settings) {
-  for (let node = firstNode; ; node++) {
-    const redis = { url: `redis://${nodes[node % nodes.length]}`, retry_strategy: () => new Error('the connection broke') };
-    const queue = new Queue('jobs', { ...settings, redis, getEvents: false, storeJobs: false, autoConnect: false });
-    queue.on('error', console.error);
-    try {
-      await queue.connect();
-      await queue.ready();
-      return queue;
-    } catch {
-      await sleep(100);
-    }
+  let node = firstNode;
+  while (!(await answers(nodes[node % nodes.length]))) {
+    node++;
+    await sleep(100);
   }
+  const redis = { url: `redis://${nodes[node % nodes.length]}`, retry_strategy: () => new Error('the connection broke') };
+  const queue = new Queue('jobs', { ...settings, redis, getEvents: false, storeJobs: false });
+  queue.on('error', console.error);
+  return queue.ready();
 }
 
 /**
