@@ -113,6 +113,10 @@ impl LockTable {
         self.lock(partition, key).is_some_and(|lock| lock.holders.contains(&owner))
     }
 
+    pub fn holders(&self, partition: PartitionId, key: &Key) -> &[Owner] {
+        self.lock(partition, key).map_or(&[], |lock| &lock.holders)
+    }
+
     pub fn is_locked(&self, partition: PartitionId, key: &Key) -> bool {
         self.lock(partition, key).is_some()
     }

@@ -42,7 +42,7 @@ pub enum Transact {
     Lock(Lock),
     /// The executor holds these locks.
     Granted(Granted),
-    /// The primary has waited a while for other rounds to release these keys.
+    /// The round still waits for its locks. Slow rounds hold these keys, if any.
     Blocked { owner: Owner, keys: Vec<Key> },
     /// The receiver of `Lock` is not the primary of these keys.
     Moved {
@@ -88,6 +88,8 @@ pub struct Claim {
 pub struct Lock {
     pub owner: Owner,
     pub exclusive: bool,
+    /// Whether the round runs on a thread of its own, and may keep its locks for seconds.
+    pub is_slow: bool,
     pub insist: Insist,
     /// R and W; `None` leaves them to the bucket.
     pub r: Option<Level>,

@@ -8,8 +8,12 @@ pub const ROUND_MS: u64 = 10_000;
 pub const COMMIT_WAIT_MS: u64 = 5000;
 /// A round goes on without a door that has not answered a claim for so many milliseconds.
 pub const CLAIM_MS: u64 = 100;
-/// After a round has waited so long for a lock, the commands that do not need this lock go on separately.
-pub const BLOCKED_MS: u64 = 20;
+/// After a round has waited so long for the lock of a slow round, the commands that do not need this lock go on separately.
+pub const BLOCKED_MS: u64 = 10;
+/// A round counts as slow if it runs on a thread of its own, or has had locks for so many milliseconds.
+pub const SLOW_ROUND_MS: u64 = 500;
+/// For so many milliseconds a door whose rounds keep conflicting with others sends its commands to a queue that all doors share.
+pub const CONTENDED_MS: u64 = 2000;
 /// Work that may keep a node busy for so many milliseconds is announced, so that nobody takes the node for lost.
 pub const BUSY_FROM_MS: u64 = 100;
 /// Runs in one round.

@@ -13,7 +13,7 @@ use gramme_core::limits::{
     COMMIT_WAIT_MS, ROUND_MS, RUN_RESENT_BYTES_MAX, SCRIPT_MS, SCRIPT_SENT_BYTES_MAX, elements_ms,
 };
 use gramme_core::locks::Address;
-use gramme_core::{NodeId, PartitionId};
+use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::transact::{Claim, End, Ran, Run, Transact};
 use gramme_wire::{Failure, Reason};
 use std::future::poll_fn;
@@ -30,7 +30,7 @@ pub(crate) async fn submit(
 ) -> Result<Ran, Failure> {
     let _counted = node.under_way();
     run.seed = node.0.env.random();
-    let (route, (words, bytes)) = (route(&run), run.size());
+    let (mut route, (words, bytes)) = (route(&run), run.size());
     if route.writes && node.may_have_waited(came) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
@@ -40,6 +40,9 @@ pub(crate) async fn submit(
     let allowed_ms = ROUND_MS + 4 * work_ms + if route.has_scripts { 3 * SCRIPT_MS } else { 0 };
     let (now, id) = (node.0.env.now(), node.0.rounds.next_number());
     let deadline = now + Duration::from_millis(allowed_ms);
+    if route.queue.is_none() && bytes <= RUN_RESENT_BYTES_MAX && node.0.rounds.contention.is_high(now) {
+        route.queue = run.commands.first().and_then(|command| Key::new(command.bucket(), SHARED_QUEUE).ok());
+    }
     let submitted = Submitted {
         executor: node.id(),
         sent_at: now,
@@ -208,3 +211,6 @@ pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Resu
     }
     submitted.notify(News::Ran(result));
 }
+
+/// The name of the queue in which the doors' rounds meet while they would conflict.
+const SHARED_QUEUE: &[u8] = b":";

@@ -85,7 +85,10 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
     let mut pause = Duration::from_millis(BLOCKED_MS);
     loop {
         let now = node.0.env.now();
-        let tenure = Tenure::new(now, deadline + Duration::from_millis(COMMIT_WAIT_MS));
+        let mut tenure = Tenure::new(now, deadline + Duration::from_millis(COMMIT_WAIT_MS));
+        if lock.is_slow {
+            tenure.slow_from = now;
+        }
         wound(node, locks.request(owner, lock.exclusive, named(), tenure));
         if !locks.table.borrow().is_waiting(owner) {
             return true;
@@ -94,12 +97,11 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
         if is_over || !locks.has(owner) {
             return locks.has(owner);
         }
-        let table = locks.table.borrow();
-        let mut keys: Vec<Key> = named()
-            .filter(|(partition, key)| !table.holds(*partition, key, owner))
-            .map(|(_, key)| key.clone())
-            .collect();
-        drop(table);
+        // Dividing the rounds that wait for a quick one would only make more of them compete.
+        let is_blocked = |(partition, key): &(PartitionId, &Key)| {
+            locks.has_slow_holder(*partition, key, owner, node.0.env.now())
+        };
+        let mut keys: Vec<Key> = named().filter(is_blocked).map(|(_, key)| key.clone()).collect();
         keys.sort_unstable();
         send(node, owner.executor, Transact::Blocked { owner, keys });
         if !locks.has(owner) {
@@ -154,4 +156,4 @@ async fn read_values(
 /// How many keys are read from the disk, or from other homes, at the same time.
 const TOGETHER: usize = 32;
 /// How often a primary says again that a round is blocked. It repeats its wounds too, in case one was lost.
-const BLOCKED_AGAIN: Duration = Duration::from_millis(100);
+const BLOCKED_AGAIN: Duration = Duration::from_millis(50);

@@ -87,7 +87,12 @@ impl Round {
             if self.place == Place::Shard { None } else { node.0.rounds.threads.acquire().await.ok() };
         while self.drop_overdue_jobs() {
             match self.prepare().await {
-                Ok((executed, now_ms)) => return self.commit(executed, now_ms).await,
+                Ok((executed, now_ms)) => {
+                    if let Some((None, ..)) = self.queue {
+                        node.0.rounds.contention.note(self.owner.attempt > 0, node.0.env.now());
+                    }
+                    return self.commit(executed, now_ms).await;
+                }
                 Err(Setback::Retry) => self.begin_again(),
                 Err(Setback::TooLarge) => {
                     self.begin_again();

@@ -23,7 +23,7 @@ structs! {
     Ran { replies, end, steps }
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
-    Lock { owner, exclusive, insist, r, w, bytes_max, keys }
+    Lock { owner, exclusive, is_slow, insist, r, w, bytes_max, keys }
     Wanted { key, read, base }
     Granted { owner, clock, now_ms, batch, is_too_large, grants }
     Grant { read, value, changes, tag, clock, refusal }

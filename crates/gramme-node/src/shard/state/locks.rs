@@ -2,12 +2,14 @@
 
 use crate::env::Mono;
 use crate::signal::Signal;
+use gramme_core::limits::SLOW_ROUND_MS;
 use gramme_core::locks::{LockTable, Owner};
 use gramme_core::terms::Primacy;
 use gramme_core::{Key, PartitionId};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 pub(crate) struct Locks {
     pub(crate) table: RefCell<LockTable>,
@@ -31,6 +33,8 @@ pub(crate) struct Tenure {
     pub(crate) is_local: bool,
     /// When the primary last heard from the executor, or asked it.
     pub(crate) heard_at: Mono,
+    /// From when the owner counts as slow, so that the rounds behind it are divided.
+    pub(crate) slow_from: Mono,
     /// When the locks end whatever their executor says.
     pub(crate) ends_at: Mono,
     /// Whether another primary may have granted the same locks meanwhile.
@@ -83,6 +87,13 @@ impl Locks {
         signal.wait_for(|| (!self.table.borrow().is_waiting(owner)).then_some(())).await;
     }
 
+    /// Whether a slow round other than this owner holds the lock of a key.
+    pub(crate) fn has_slow_holder(&self, partition: PartitionId, key: &Key, owner: Owner, now: Mono) -> bool {
+        let (table, tenures) = (self.table.borrow(), self.tenures.borrow());
+        let holders = table.holders(partition, key);
+        !holders.contains(&owner) && holders.iter().any(|holder| now >= tenures[holder].slow_from)
+    }
+
     pub(crate) fn has(&self, owner: Owner) -> bool {
         self.tenures.borrow().contains_key(&owner)
     }
@@ -127,7 +138,14 @@ impl Locks {
 
 impl Tenure {
     pub(crate) fn new(now: Mono, ends_at: Mono) -> Tenure {
-        Tenure { granted: Rc::default(), is_local: false, heard_at: now, ends_at, is_doubtful: false }
+        Tenure {
+            granted: Rc::default(),
+            is_local: false,
+            heard_at: now,
+            slow_from: now + Duration::from_millis(SLOW_ROUND_MS),
+            ends_at,
+            is_doubtful: false,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use crate::peers::Came;
 use crate::signal::Signal;
 use gramme_commands::round::Program;
 use gramme_commands::script::ScriptCache;
-use gramme_core::limits::SCRIPT_THREADS_MAX;
+use gramme_core::limits::{CONTENDED_MS, SCRIPT_THREADS_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::Failure;
@@ -14,6 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::task::Waker;
+use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
 pub(crate) struct Rounds {
@@ -30,6 +31,7 @@ pub(crate) struct Rounds {
     pub(crate) kept: RefCell<BTreeMap<(Address, u64), (Mono, Commit)>>,
     /// The partitions for which this node has started a term that is not accepted yet.
     pub(crate) candidacies: RefCell<BTreeSet<PartitionId>>,
+    pub(crate) contention: Contention,
     pub(crate) scripts: RefCell<ScriptCache>,
     pub(crate) threads: Semaphore,
     /// Ends when the last round that publishes has done so.
@@ -120,6 +122,7 @@ impl Rounds {
             mailboxes,
             kept,
             candidacies,
+            contention: Contention::default(),
             scripts,
             threads: Semaphore::new(SCRIPT_THREADS_MAX),
             last_publisher,
@@ -138,6 +141,31 @@ impl Rounds {
         if !self.is_ticking.replace(true) {
             self.has_work.notify();
         }
+    }
+}
+
+/// Judges whether the rounds of a door's own queue conflict with those of other doors. Then they are better off in one queue, where
+/// they share their locks.
+#[derive(Default)]
+pub(crate) struct Contention {
+    /// Rises while more than one round in five must begin again.
+    score: Cell<u8>,
+    until: Cell<Mono>,
+}
+
+impl Contention {
+    const HIGH: u8 = 16;
+
+    pub(crate) fn note(&self, began_again: bool, now: Mono) {
+        let score = if began_again { self.score.get() + 4 } else { self.score.get().saturating_sub(1) };
+        self.score.set(score.min(Contention::HIGH));
+        if score >= Contention::HIGH {
+            self.until.set(now + Duration::from_millis(CONTENDED_MS));
+        }
+    }
+
+    pub(crate) fn is_high(&self, now: Mono) -> bool {
+        now < self.until.get()
     }
 }
 
@@ -162,5 +190,20 @@ impl Mailbox {
 
     pub(crate) async fn next(&self) -> Mail {
         self.signal.wait_for(|| self.mail.borrow_mut().pop_front()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn contention_is_high_for_a_while_once_many_rounds_begin_again() {
+        let contention = Contention::default();
+        (0..100).for_each(|round| contention.note(round % 10 == 0, Mono(0)));
+        assert!(!contention.is_high(Mono(0)));
+        (0..20).for_each(|round| contention.note(round % 2 == 0, Mono(0)));
+        assert!(contention.is_high(Mono(0)));
+        assert!(!contention.is_high(Mono(0) + Duration::from_millis(CONTENDED_MS)));
     }
 }

@@ -128,7 +128,16 @@ impl Round {
             self.attempt.contacts.insert(to);
             let (owner, exclusive, bytes_max) =
                 (self.owner, self.attempt.is_exclusive, value_bytes_max(&run) as u64);
-            let lock = Lock { owner, exclusive, insist, r: run.r, w: run.w, bytes_max, keys };
+            let lock = Lock {
+                owner,
+                exclusive,
+                is_slow: self.place != Place::Shard,
+                insist,
+                r: run.r,
+                w: run.w,
+                bytes_max,
+                keys,
+            };
             if !send_by(&node, to.node, partition, Transact::Lock(lock), deadline) {
                 // The next tick sends them elsewhere.
                 self.avoid(to.node);
@@ -193,6 +202,9 @@ impl Round {
         self.attempt.contacts.insert(from);
         let waiting = self.attempt.requests.values_mut().filter(|request| request.node == from.node);
         waiting.for_each(|request| request.heard_at = request.heard_at.map(|_| now));
+        if keys.is_empty() {
+            return Ok(());
+        }
         let is_blocked = |key: &Key| keys.binary_search(key).is_ok();
         if self.queue.as_ref().is_some_and(|(name, ..)| !name.as_ref().is_some_and(is_blocked)) {
             self.leave_queue();

@@ -126,8 +126,16 @@ fn one_of_each_reply() -> Vec<Reply> {
 fn about_locks() -> Vec<(&'static str, Transact)> {
     let wanted = [("a", Read::Nothing, None), ("b", Read::Presence, None), ("c", Read::Value, Some(9))];
     let keys = wanted.map(|(name, read, base)| Wanted { key: key(name), read, base }).into();
-    let shared =
-        Lock { owner: OWNER, exclusive: false, insist: Insist::No, r: None, w: None, bytes_max: 1000, keys };
+    let shared = Lock {
+        owner: OWNER,
+        exclusive: false,
+        is_slow: true,
+        insist: Insist::No,
+        r: None,
+        w: None,
+        bytes_max: 1000,
+        keys,
+    };
     let (r, w) = (Some(Level::Quorum), Some(Level::All));
     let exclusive = Lock { exclusive: true, insist: Insist::IfFit, r, w, ..shared.clone() };
     let content = Content::Value("apples".into());
