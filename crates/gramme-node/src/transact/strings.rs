@@ -43,6 +43,8 @@ pub(crate) async fn get(
                 got.record.show(got.now_ms);
                 return Ok(get_reply(Current::from_record(&got.record, got.mode, got.now_ms)));
             }
+            // This node may have just started, and not have met enough homes yet. The primary reads for it.
+            Err(Failure { reason: Reason::Unproven(_), .. }) if primary.is_some() => {}
             Err(failure) if failure.reason != Reason::Locked => return Err(failure),
             Err(_) => {}
         }

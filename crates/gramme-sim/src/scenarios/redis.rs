@@ -39,7 +39,8 @@ pub(super) const SLOW: Scenario = Scenario {
 pub(super) const RING: Scenario = Scenario {
     set: |knobs, rng| {
         healthy(knobs, rng, 4_500, 700);
-        knobs.spares = 2;
+        // A write that needs all homes fails if one of them has moved on to the next layout.
+        (knobs.n, knobs.r, knobs.w, knobs.spares) = (3, 0, 0, 2);
         knobs.grow_machines(rng);
     },
     must: &["ring committed", "home came", "home left"],
@@ -165,7 +166,7 @@ fn healthy(knobs: &mut Knobs, rng: &mut Rng, length_ms: u64, requests: usize) {
     knobs.hosts = rng.pick(&[3, 3, 4, 5]);
     knobs.zones = rng.pick(&[1, 3]);
     (knobs.n, knobs.r, knobs.w) =
-        rng.pick(&[(3, 0, 0), (3, 0, 0), (3, 0, 0), (3, 1, 3), (3, 3, 1), (2, 0, 0), (1, 0, 0)]);
+        rng.pick(&[(3, 0, 0), (3, 0, 0), (3, 0, 0), (3, 2, 3), (3, 3, 1), (2, 0, 0), (1, 0, 0)]);
     let offset_ms = rng.pick(&[1, 1, 10, 200]);
     knobs.wall_offset_ms = (0..knobs.hosts).map(|_| rng.below(offset_ms) as i64).collect();
     knobs.drift_ppm = (0..knobs.hosts).map(|_| rng.below(40) as i64 - 20).collect();
