@@ -9,6 +9,7 @@
 //! as a primary     grant     grants locks, with the values under them
 //!                  read      reads these values, and checks them with other homes
 //!                  apply     stores the changes of a commit
+//!                  fence     stores those whose locks are gone
 //!                  takeover  becomes the primary of partitions, and hands them over
 //! as a member      kept      finishes the commits of an executor that is lost
 //!                  watch     timeouts, and peers that are lost or return
@@ -16,6 +17,7 @@
 
 mod apply;
 mod door;
+mod fence;
 mod grant;
 mod kept;
 mod queue;

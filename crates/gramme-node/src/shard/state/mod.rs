@@ -5,6 +5,7 @@ mod audits;
 mod buckets;
 mod cluster;
 mod exchange;
+mod fences;
 mod fetches;
 mod former_home;
 mod holes;

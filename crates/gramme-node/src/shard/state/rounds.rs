@@ -1,5 +1,6 @@
 //! What a shard keeps as a door and as an executor: the runs that wait for their replies or for a round, and the rounds' mail.
 
+use super::fences::Fences;
 use crate::env::Mono;
 use crate::peers::Came;
 use crate::signal::Signal;
@@ -29,6 +30,7 @@ pub(crate) struct Rounds {
     pub(crate) mailboxes: RefCell<BTreeMap<u64, Rc<Mailbox>>>,
     /// The commits of other nodes that may be unfinished, by executor and round, each with when it came.
     pub(crate) kept: RefCell<BTreeMap<(Address, u64), (Mono, Commit)>>,
+    pub(crate) fences: Rc<Fences>,
     /// The partitions for which this node has started a term that is not accepted yet.
     pub(crate) candidacies: RefCell<BTreeSet<PartitionId>>,
     pub(crate) contention: Contention,
@@ -121,6 +123,7 @@ impl Rounds {
             queues,
             mailboxes,
             kept,
+            fences: Rc::default(),
             candidacies,
             contention: Contention::default(),
             scripts,

@@ -1,0 +1,119 @@
+//! The changes that wait at a primary's fence, by key.
+//!
+//! Rounds do not wait for each other's writes to be replicated. So a lost primary may leave several changes of one key, each built on
+//! the one before. They pass the fence in the order of their stamps, and no new round comes between them.
+
+use super::LocalLock;
+use crate::signal::Signal;
+use gramme_core::{Clock, Key, Stamp};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+#[derive(Default)]
+pub(crate) struct Fences {
+    lines: RefCell<BTreeMap<Key, Line>>,
+    /// Notified when a change has left its line.
+    pub(crate) moved: Signal,
+}
+
+#[derive(Default)]
+struct Line {
+    /// The stamps of the waiting changes. A change that several nodes have sent is here several times.
+    waiting: Vec<Stamp>,
+    /// The stamp of each change that has passed, with the key's clock after it.
+    passed: Vec<(Stamp, Clock)>,
+    /// The key's lock, from when a change has got it until the last one leaves.
+    lock: Option<LocalLock>,
+}
+
+/// A change in its line. It leaves when this is dropped.
+pub(crate) struct Place {
+    fences: Rc<Fences>,
+    key: Key,
+    stamp: Stamp,
+}
+
+impl Fences {
+    pub(crate) fn line_up(self: &Rc<Self>, key: &Key, stamp: Stamp) -> Place {
+        self.lines.borrow_mut().entry(key.clone()).or_default().waiting.push(stamp);
+        Place { fences: self.clone(), key: key.clone(), stamp }
+    }
+}
+
+impl Place {
+    pub(crate) fn is_first(&self) -> bool {
+        self.with_line(|line| line.waiting.iter().all(|&other| self.stamp <= other))
+    }
+
+    pub(crate) fn has_lock(&self) -> bool {
+        self.with_line(|line| line.lock.is_some())
+    }
+
+    pub(crate) fn keep_lock(&self, lock: LocalLock) {
+        self.with_line(|line| line.lock = Some(lock));
+    }
+
+    /// Returns the writes of the earlier changes that have passed. This one's round saw them, under other dots.
+    pub(crate) fn earlier_writes(&self) -> Clock {
+        let mut all = Clock::default();
+        self.with_line(|line| {
+            line.passed
+                .iter()
+                .filter(|(stamp, _)| *stamp < self.stamp)
+                .for_each(|(_, clock)| all.join(clock));
+        });
+        all
+    }
+
+    pub(crate) fn passed(&self, clock: Clock) {
+        self.with_line(|line| line.passed.push((self.stamp, clock)));
+    }
+
+    fn with_line<T>(&self, work: impl FnOnce(&mut Line) -> T) -> T {
+        work(
+            self.fences
+                .lines
+                .borrow_mut()
+                .get_mut(&self.key)
+                .expect("a line stays while a change waits in it"),
+        )
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let is_empty = self.with_line(|line| {
+            if let Some(position) = line.waiting.iter().position(|&stamp| stamp == self.stamp) {
+                line.waiting.swap_remove(position);
+            }
+            line.waiting.is_empty()
+        });
+        if is_empty {
+            self.fences.lines.borrow_mut().remove(&self.key);
+        }
+        self.fences.moved.notify();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gramme_core::{Dot, Incarnation};
+
+    #[test]
+    fn changes_pass_by_their_stamps_and_see_only_what_earlier_ones_wrote() {
+        let (fences, key) = (Rc::<Fences>::default(), Key::new("default", b"k").unwrap());
+        let [later, earlier, copy] = [2, 1, 1].map(|stamp| fences.line_up(&key, Stamp(stamp)));
+        assert!(earlier.is_first() && !later.is_first());
+        let (mut clock, dot) = (Clock::default(), Dot::new(Incarnation(1), 1));
+        clock.add_dot(dot);
+        earlier.passed(clock);
+        drop(earlier);
+        assert!(!copy.earlier_writes().covers(dot), "an addition must not count twice");
+        drop(copy);
+        assert!(later.is_first() && later.earlier_writes().covers(dot));
+        drop(later);
+        assert!(fences.lines.borrow().is_empty());
+    }
+}

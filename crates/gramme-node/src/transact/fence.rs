@@ -1,0 +1,106 @@
+//! The fence for a change whose lock is gone, or that is sent a second time. The primary locks the key anew and reads all homes in
+//! reach. It stores the change only if the key has nothing that the round did not see.
+
+use super::apply::begin;
+use super::kept;
+use super::takeover::{self, Standing};
+use super::watch::TICK;
+use crate::coordinate::{self, Begun, within};
+use crate::env::Mono;
+use crate::probe::Probe;
+use crate::shard::Node;
+use gramme_core::{Context, Key, Outcome, PartitionId, Record, Stamp};
+use gramme_wire::transact::{Change, Commit, Insist};
+use gramme_wire::{Failure, Op, Reason};
+use std::time::Duration;
+
+/// Stores a change only if its key is still as the round saw it. If the key has the change already, that counts as done.
+pub(super) async fn fence<'n>(
+    node: &'n Node,
+    partition: PartitionId,
+    change: &Change,
+    commit: &Commit,
+    is_held: bool,
+    deadline: Mono,
+) -> Result<Begun<'n>, Failure> {
+    node.0.env.probe(Probe::ChangeFenced);
+    let (key, refuse, fences) = (&change.put.key, Failure::not_applied, &node.0.rounds.fences);
+    let too_late = || refuse(Reason::Unavailable);
+    let place = fences.line_up(key, commit.stamp);
+    if !is_held {
+        become_primary(node, partition, commit.again.unwrap_or(Insist::No), deadline)
+            .await
+            .map_err(refuse)?;
+        node.until(deadline, &fences.moved, || place.is_first().then_some(())).await.ok_or_else(too_late)?;
+    }
+    // Two nodes may send a kept change at the same time, so those who hold the round's lock take turns too.
+    let _turn = node.0.store.lock(&kept::turn_name(key)).await;
+    if !is_held && !place.has_lock() {
+        let locking = within(node, deadline, node.lock_locally(partition, key, Stamp(0)));
+        place.keep_lock(locking.await.ok_or_else(too_late)?);
+    }
+    let record = read_all_homes(node, partition, key, deadline).await?;
+    let mut put = change.put.clone();
+    let is_stored = record.sibling_of(put.request).is_some()
+        || record.spent().iter().any(|spent| spent.request == put.request);
+    if is_stored {
+        return begin(node, partition, put, commit, true).await;
+    }
+    let mut seen = place.earlier_writes();
+    put.context.iter().for_each(|context| seen.join(&context.clock));
+    if !record.siblings().iter().all(|sibling| seen.covers(sibling.dot)) {
+        // The later writes may be built on this very change.
+        return Err(Failure::maybe_applied(Reason::Unexpected));
+    }
+    if node.0.env.now() >= deadline {
+        return Err(too_late());
+    }
+    // The round may have seen writes that only the lost primary has. A change that builds on the value must not replace them.
+    let replaces_value = matches!(put.op, Op::Set(_) | Op::Delete { collection: None });
+    let clock = if replaces_value { seen } else { Context::clock_of(&record) };
+    put.context = Some(Context { clock, ..Context::blind() });
+    let begun = begin(node, partition, put, commit, false).await?;
+    if let Some(home) = node.home(partition)
+        && let Ok(stored) = node.0.store.latest(&home.row(key)).await
+    {
+        place.passed(Context::clock_of(stored.record()));
+    }
+    Ok(begun)
+}
+
+async fn read_all_homes(
+    node: &Node,
+    partition: PartitionId,
+    key: &Key,
+    deadline: Mono,
+) -> Result<Record, Failure> {
+    let homes = node.layout().homes(partition).iter().filter(|&&home| node.reaches(home)).count();
+    let soon = deadline.min(node.0.env.now() + READ_ALL);
+    let mut found = coordinate::read_into_own_copy(node, partition, key, homes.max(1), soon).await;
+    if found.is_err() && homes > 2 {
+        found = coordinate::read_into_own_copy(node, partition, key, homes - 1, deadline).await;
+    }
+    let (record, _) =
+        found.map_err(|failure| Failure { outcome: Outcome::NotApplied, needed: 0, ..failure })?;
+    Ok(record)
+}
+
+async fn become_primary(
+    node: &Node,
+    partition: PartitionId,
+    insist: Insist,
+    deadline: Mono,
+) -> Result<(), Reason> {
+    while node.0.env.now() < deadline {
+        match takeover::standing(node, partition, insist, true, node.is_fit()) {
+            Standing::Primary => return Ok(()),
+            Standing::Moved(None) => return Err(Reason::Unsuitable),
+            Standing::Moved(Some(_)) => return Err(Reason::Locked),
+            Standing::TakingOver => takeover::await_news(node, TICK).await,
+        }
+    }
+    Err(Reason::Unavailable)
+}
+
+/// How long the fence waits for the last home in reach.
+const READ_ALL: Duration = Duration::from_millis(gramme_core::limits::SILENCE_MS);
