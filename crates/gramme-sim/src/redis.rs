@@ -31,6 +31,9 @@ pub struct RedisKnobs {
     /// Whether nodes can reach each other throughout. Then no request may fail, and the history must be strictly
     /// serializable.
     pub is_healthy: bool,
+    /// Whether a torn transaction breaks a rule. A kept failure sets this; other runs only count them.
+    #[serde(default)]
+    pub forbids_tearing: bool,
 }
 
 impl RedisKnobs {
@@ -50,6 +53,7 @@ impl RedisKnobs {
             think_us: rng.pick(&[10, 300, 3_000]),
             request_ms: HEALTHY_REQUEST_MS,
             is_healthy: true,
+            forbids_tearing: false,
         }
     }
 
@@ -75,6 +79,9 @@ pub struct Phase {
 #[derive(Debug, Default)]
 pub struct RedisHistory {
     pub is_healthy: bool,
+    pub forbids_tearing: bool,
+    /// Whether a process has ended during the run.
+    pub has_crashes: bool,
     /// How far the clocks of two nodes may differ, in microseconds; `None` if that is unknown.
     pub clock_error_us: Option<u64>,
     pub work: Phase,

@@ -120,7 +120,7 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 }
 
 /// Every scenario, in order of id.
-pub const ALL: [Scenario; 49] = [
+pub const ALL: [Scenario; 50] = [
     scenario("D1", "halves, a lonely node, a bridge, one-way cuts, one after the other", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -419,6 +419,7 @@ pub const ALL: [Scenario; 49] = [
     redis::RING,
     redis::RETURN,
     redis::RESTART,
+    redis::HANDOVER,
     redis::ECHO,
     redis::KILL,
     redis::POWER,

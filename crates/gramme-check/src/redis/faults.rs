@@ -5,7 +5,7 @@
 //! * In the end a collection has every acknowledged element that nobody can have removed. A list has no element more
 //!   often than it was pushed.
 //! * In the end a counter has every acknowledged addition once, and each uncertain one at most once. An addition in a
-//!   transaction over several keys may count twice.
+//!   transaction over several keys may count twice if a process has ended.
 //! * In the end a string that nobody has deleted has a value that no acknowledged write has replaced.
 
 use super::effects::{Change, Collection, Effect, effects};
@@ -39,6 +39,21 @@ pub fn final_reads(history: &[Operation]) -> Vec<Request> {
 /// Checks a history with faults against the results of its [`final_reads`]. `clock_error` is how far the clocks of two
 /// nodes may differ, in microseconds: of two writes closer than that, either may win. Use `u64::MAX` if it is unknown.
 pub fn check_with_faults(history: &[Operation], finals: &[Operation], clock_error: u64) -> Verdict {
+    check(history, finals, Excuses { clock_error, has_crashes: true })
+}
+
+/// Like [`check_with_faults`], for a run in which no process has ended. Then no addition may count twice.
+pub fn check_without_crashes(history: &[Operation], finals: &[Operation], clock_error: u64) -> Verdict {
+    check(history, finals, Excuses { clock_error, has_crashes: false })
+}
+
+#[derive(Clone, Copy)]
+struct Excuses {
+    clock_error: u64,
+    has_crashes: bool,
+}
+
+fn check(history: &[Operation], finals: &[Operation], excuses: Excuses) -> Verdict {
     let mut verdict = Verdict::default();
     let mut finals = by_group(finals);
     for (group, operations) in by_group(history) {
@@ -62,7 +77,7 @@ pub fn check_with_faults(history: &[Operation], finals: &[Operation], clock_erro
         for (key, effects) in &by_key {
             let is_cleared = cleared.iter().any(|prefix| key.starts_with(prefix));
             if let Some(value) = final_values.get(key).filter(|_| !is_cleared) {
-                findings.extend(check_key(key, effects, value, clock_error));
+                findings.extend(check_key(key, effects, value, excuses));
             }
         }
         verdict.torn += operations.iter().filter(|operation| is_torn(operation, &final_values)).count();
@@ -117,12 +132,12 @@ fn phantom<'a>(
     })
 }
 
-fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, clock_error: u64) -> Option<Finding> {
+fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, excuses: Excuses) -> Option<Finding> {
     let all = |test: fn(Change<'_>) -> bool| effects.iter().all(|effect| test(effect.change));
     if all(|change| matches!(change, Change::Add(_))) {
-        check_counter(key, effects, value)
+        check_counter(key, effects, value, excuses.has_crashes)
     } else if all(|change| matches!(change, Change::Store(_))) {
-        check_string(key, effects, value, clock_error)
+        check_string(key, effects, value, excuses.clock_error)
     } else if all(|change| matches!(change, Change::Insert(..) | Change::Remove(_))) {
         check_collection(key, effects, value)
     } else {
@@ -130,7 +145,7 @@ fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, clock_error: u64
     }
 }
 
-fn check_counter(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Finding> {
+fn check_counter(key: &str, effects: &[&Effect<'_>], value: &Reply, has_crashes: bool) -> Option<Finding> {
     let (mut acknowledged, mut optional) = (0, Vec::new());
     for effect in effects {
         let Change::Add(amount) = effect.change else { continue };
@@ -139,7 +154,7 @@ fn check_counter(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Fi
         } else {
             optional.push(amount);
         }
-        if effect.is_in_transaction {
+        if effect.is_in_transaction && has_crashes {
             optional.push(amount);
         }
     }

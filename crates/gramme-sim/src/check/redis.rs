@@ -6,6 +6,7 @@ use crate::evidence::{Evidence, Violation};
 use crate::redis::RedisHistory;
 use gramme_check::redis::{
     Operation, Reply, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
+    check_without_crashes,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,11 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         .undecided
         .iter()
         .for_each(|group| report("effort", format!("the search for an order of {group} gave up")));
-    with_faults(history).anomalies.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
+    let Verdict { anomalies, torn, .. } = with_faults(history);
+    anomalies.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
+    if history.forbids_tearing && torn > 0 {
+        report("redis torn", format!("{torn} transactions took effect in part"));
+    }
     if !evidence.claims.disk_lost && !evidence.claims.node_lost {
         let lost = check_reads_durable(&work.operations, &final_reads.operations);
         lost.iter().for_each(|anomaly| report("redis loss", anomaly.to_string()));
@@ -44,7 +49,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 /// Returns the verdict of the rules that hold in every run.
 pub fn with_faults(history: &RedisHistory) -> Verdict {
     let clock_error = history.clock_error_us.unwrap_or(u64::MAX);
-    check_with_faults(&history.work.operations, &history.final_reads.operations, clock_error)
+    let check = if history.has_crashes { check_with_faults } else { check_without_crashes };
+    check(&history.work.operations, &history.final_reads.operations, clock_error)
 }
 
 /// Compares the messages of [`Script::Announce`], a token and a number each, with the replies of its runs.

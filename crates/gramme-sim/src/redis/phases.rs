@@ -108,6 +108,8 @@ impl<'a> Phases<'a> {
         self.note_locks();
         RedisHistory {
             is_healthy: self.knobs.is_healthy,
+            forbids_tearing: self.knobs.forbids_tearing,
+            has_crashes: !cluster.ended_between(0, u64::MAX).is_empty(),
             clock_error_us: self.clock_error_us,
             work,
             final_reads,

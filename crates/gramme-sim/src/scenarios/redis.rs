@@ -93,6 +93,30 @@ pub(super) const RESTART: Scenario = Scenario {
     })
 };
 
+pub(super) const HANDOVER: Scenario = Scenario {
+    set: |knobs, rng| {
+        one_burst(knobs, rng);
+        let redis = redis(knobs);
+        redis.set_mixes(&[rng.pick(&[Mix::Registers, Mix::Transfers, Mix::Queue, Mix::Counter])]);
+        (redis.burst, redis.is_healthy) = (60, true);
+    },
+    must: &["took over"],
+    ..scenario(
+        "redis-handover",
+        "a primary stops or returns while its locks are busy and messages are late",
+        |s| {
+            let host = s.host();
+            s.at(BEGIN_MS, Fault::Hold { permille: 150, up_to_ms: HICCUP_MS });
+            if s.rng.chance(500) {
+                s.at(BURST_MS + 100, Fault::Drain { host });
+            } else {
+                s.at(BEGIN_MS, Fault::Crash { host });
+                s.at(BURST_MS + 50, Fault::Start { host });
+            }
+        },
+    )
+};
+
 pub(super) const ECHO: Scenario = Scenario {
     set: |knobs, rng| healthy(knobs, rng, 2_000, 250),
     must: &["fault: duplicate"],

@@ -233,7 +233,7 @@ impl Client {
         match self.rng.below(14) {
             0 => command(&["INCR", &total]),
             1..=3 => command(&["INCRBY", &total, &amount]),
-            4 => pipeline(&[&["INCRBY", &total, &amount], &["INCR", &window], &["GET", &total]]),
+            4 => pipeline(&[&["INCR", &window], &["INCRBY", &total, &amount], &["GET", &total]]),
             5 => command(&["GET", &total]),
             6 | 7 => Request::Command(Script::Announce.eval(&[&total], &[&self.token(), &window])),
             8..=10 => command(&["INCR", &window]),
