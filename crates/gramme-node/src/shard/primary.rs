@@ -40,7 +40,7 @@ impl Node {
     /// out the nodes in `avoided`.
     pub(crate) fn first_in_reach(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
         let live = self.0.live.borrow();
-        let mut list = live.reads().preference_list(partition).into_iter().copied();
+        let mut list = live.reads().preference_list(partition).iter().copied();
         list.find(|&node| !live.is_lost(node) && !avoided.contains(&node) && self.reaches(node))
     }
 

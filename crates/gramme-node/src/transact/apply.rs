@@ -17,6 +17,9 @@ use gramme_wire::{Failure, Put};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The partition of a change, whether its round holds the lock, and its write unless it must pass the fence first.
+type Started<'n> = (PartitionId, bool, Option<Result<Begun<'n>, Failure>>);
+
 pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadline: Mono) {
     let _counted = node.under_way();
     node.beat();
@@ -47,10 +50,7 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
                 .for_each(|()| _ = send(&here, from, Transact::Committed { owner, results: Vec::new() }));
         });
     }
-    let finish = async |(change, (partition, is_held, begun)): (
-        &Arc<Change>,
-        (PartitionId, bool, Option<Result<Begun<'_>, Failure>>),
-    )| {
+    let finish = async |(change, (partition, is_held, begun)): (&Arc<Change>, Started<'_>)| {
         let begun = match begun {
             Some(begun) => begun,
             None => fence(node, partition, change, &commit, is_held, deadline).await,

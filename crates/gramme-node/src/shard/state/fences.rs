@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn changes_pass_by_their_stamps_and_see_only_what_earlier_ones_wrote() {
-        let (fences, key) = (Rc::<Fences>::default(), Key::new("default", b"k").unwrap());
+        let (fences, key) = (Rc::<Fences>::default(), Key::new("default", b"k").expect("a sound key"));
         let [later, earlier, copy] = [2, 1, 1].map(|stamp| fences.line_up(&key, Stamp(stamp)));
         assert!(earlier.is_first() && !later.is_first());
         let (mut clock, dot) = (Clock::default(), Dot::new(Incarnation(1), 1));
