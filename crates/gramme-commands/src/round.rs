@@ -171,6 +171,9 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             return Err(stop);
         }
         self.output_bytes += self.draft.budget.replied() + self.draft.pending_bytes();
+        // The next command on a collection copies the edits so far, for its undo. Counting them bounds that quadratic work.
+        let edits = self.draft.changed_since_checkpoint().flat_map(|(_, change)| &change.edits);
+        self.output_bytes += edits.map(|(edits, _)| edits.list.len() * COPIED_EDIT_BYTES).sum::<usize>();
         let written = self.draft.changed_since_checkpoint().count();
         let declared = || program.steps[positions.clone()].iter().flat_map(Step::keys);
         let changed = || self.draft.changed_since_checkpoint().map(|(key, _)| key);
@@ -275,6 +278,9 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         Some(Taken { key, kind: edits.kind, elements: gone.collect::<Option<_>>()? })
     }
 }
+
+/// What each edit of a collection counts for in the output of a round, for each command that follows.
+const COPIED_EDIT_BYTES: usize = 16;
 
 #[cfg(test)]
 mod tests;
