@@ -359,7 +359,7 @@ impl Role {
 /// A node with a second certificate for clients then shows the one of that authority.
 pub const OWN_AUTHORITY: &[u8] = b"gramme-own-authority";
 
-/// The feature of nodes that read [`crate::Put::extends`], which are those of release 5feb7bb and newer ones. Nodes
+/// The feature of nodes that read [`crate::Op::SetTtl`], which are those of release 5feb7bb and newer ones. Nodes
 /// refuse peers without it.
 pub const EXTENDS: u64 = 1;
 /// The feature of nodes that read frames of the kind [`Kind::PubSub`]. Others would skip them.
