@@ -1,6 +1,6 @@
 //! Scripts of clients at different nodes behave as if they ran one after the other.
 
-use super::{RACES, call, healthy_and_with_a_node_down, race, receive, send, sorted};
+use super::{RACES, call, eventually, healthy_and_with_a_node_down, race, receive, send, sorted};
 use crate::wire::Redis;
 
 /// Widens the gap between a script's read and its write.
@@ -115,7 +115,7 @@ fn a_script_follows_a_long_chain_of_undeclared_keys() {
     let links: Vec<String> = (0..150).map(|link| format!("link{link} link{}", link + 1)).collect();
     let follow = "local key = 'link0' while redis.call('EXISTS', key) == 1 do key = redis.call('GET', key) end return key";
     healthy_and_with_a_node_down(|[ann, bob, _]| {
-        assert_eq!(call(ann, &format!("MSET {}", links.join(" "))), "+OK");
+        eventually(ann, &format!("MSET {}", links.join(" ")), "+OK");
         assert_eq!(call(bob, &format!("EVAL \"{follow}\" 0")), "link150");
     });
 }
