@@ -3,10 +3,11 @@
 //!
 //! A planted fault is on for the whole process, so only one can be tried at a time.
 
-use crate::batch::{self, Kind, Seeds};
+use crate::batch::{self, Kind, Outcome, Seeds};
 use crate::run::Plan;
 use crate::scenarios::Scenario;
 use gramme_core::planted::{self, Bug};
+use std::sync::OnceLock;
 
 /// A fault, and the number of seeds within which the simulator must find it.
 #[derive(Clone, Copy, Debug)]
@@ -32,8 +33,8 @@ pub struct Hunt {
 /// scripted stories of `gramme-node` find `RefilledByOne` and `RestoredTrusted`, where the next exchange brings what
 /// the refill missed, `SilenceIgnored`, and the faults of audits. The faults of closing need a message that arrives
 /// many seconds after its sender crashed: the walk and the scripted stories find those. The walk also finds the other
-/// faults of reclaim.
-pub const ALL: [Planted; 41] = [
+/// faults of reclaim. The stories also find the faults of rounds for which a second rule nearly always covers.
+pub const ALL: &[Planted] = &[
     of(Bug::AckBeforeSync, 1000),
     of(Bug::ReplicaAckBeforeSync, 2000),
     of(Bug::DuplicateCounted, 4000),
@@ -75,6 +76,34 @@ pub const ALL: [Planted; 41] = [
     of(Bug::StaleTagAccepted, 200),
     of(Bug::PopIndexIgnored, 500),
     of(Bug::WatcherNotWoken, 500),
+    within(Bug::ReadKeysUnlocked, "redis-healthy", 300),
+    within(Bug::UndeclaredUnlocked, "redis-healthy", 300),
+    within(Bug::GuessKept, "redis-healthy", 300),
+    within(Bug::RerunUnlocked, "redis-healthy", 300),
+    within(Bug::PublishFromDroppedRun, "redis-healthy", 300),
+    within(Bug::ErrorFromGuess, "redis-healthy", 300),
+    within(Bug::SharedForWriters, "redis-healthy", 300),
+    within(Bug::WatchedUnlocked, "redis-healthy", 300),
+    within(Bug::PipelineOutOfOrder, "redis-healthy", 300),
+    within(Bug::NoWound, "redis-healthy", 300),
+    within(Bug::WoundTakesLock, "redis-healthy", 300),
+    within(Bug::StrayGrantKept, "redis-healthy", 300),
+    within(Bug::SetAnywhere, "redis-strings", 300),
+    within(Bug::SetIgnoresLock, "redis-strings", 300),
+    within(Bug::GetAnywhere, "redis-strings", 300),
+    within(Bug::GetIgnoresLock, "redis-strings", 300),
+    within(Bug::CheckSkipped, "redis-handover", 600),
+    within(Bug::NoTakeOver, "redis-handover", 300),
+    within(Bug::ReadUnsynced, "redis-power", 300),
+    within(Bug::AckBeforeQuorum, "redis-power", 300),
+    within(Bug::RunsUnclaimed, "redis-kill", 300),
+    within(Bug::ResentAfterClaim, "redis-kill", 300),
+    within(Bug::LocksForEver, "redis-kill", 300),
+    within(Bug::NoRecovery, "redis-kill", 300),
+    within(Bug::RefusalOfAnother, "redis-echo", 300),
+    within(Bug::CommitNotFenced, "redis-split", 300),
+    within(Bug::SumStoredPlain, "redis-split", 300),
+    within(Bug::AdditionRepeated, "redis-split", 300),
 ];
 
 const fn of(bug: Bug, budget: u64) -> Planted {
@@ -103,9 +132,19 @@ pub fn hunt(planted: Planted, first: u64, threads: usize) -> Hunt {
     let plan = |seed| scenario.map_or_else(|| Plan::of(seed), |scenario| scenario.plan(seed));
     let also = scenario.map_or(batch::DRAWN.also, |scenario| scenario.also);
     let kind = Kind { plan: &plan, also };
-    let outcome = planted::with(planted.bug, || batch::run_kind(kind, seeds, || false, |_| {}));
+    // Some faults only make an event frequent that the scenario allows at a low rate.
+    let too_frequent = OnceLock::new();
+    let count = |so_far: &Outcome| {
+        if let Some((event, _)) =
+            scenario.and_then(|scenario| scenario.too_frequent(planted.budget, &so_far.counts))
+        {
+            too_frequent.get_or_init(|| (so_far.runs, event));
+        }
+    };
+    let outcome =
+        planted::with(planted.bug, || batch::run_kind(kind, seeds, || too_frequent.get().is_some(), count));
     let found = outcome.failed.first().map(|failed| (failed.seed - first + 1, failed.violations[0].rule));
-    Hunt { planted, found }
+    Hunt { planted, found: found.or(too_frequent.get().copied()) }
 }
 
 /// Looks for the faults with these names, or for all of them if there are none, and prints a table. Returns `false` if one

@@ -24,6 +24,7 @@ mod puts;
 mod reclaim;
 mod restores;
 mod ring;
+mod rounds;
 mod silence;
 mod trees;
 mod world;

@@ -55,6 +55,13 @@ const FOUND_BY: &[(Bug, &str)] = &[
         Bug::AcceptorAnswersBeforeSync,
         "ring::commits::a_member_votes_once_its_vote_is_durable_and_remembers_it",
     ),
+    (Bug::StampNotPassed, "rounds::a_new_primary_stamps_later_than_the_members_that_accept_its_term"),
+    (Bug::YieldUndrained, "rounds::a_primary_accepts_the_next_term_only_once_its_locks_have_ended"),
+    (Bug::SkippedNotTold, "rounds::a_member_that_returns_hears_of_the_terms_that_were_served_without_it"),
+    (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
+    (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),
+    (Bug::AgeRenewed, "rounds::a_wounded_round_begins_again_with_its_old_age"),
+    (Bug::ExpiredSinceRun, "rounds::a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock"),
 ];
 
 const REFILLED: &str =

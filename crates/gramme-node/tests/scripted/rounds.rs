@@ -1,0 +1,201 @@
+//! Rules of rounds that the simulator's clients seldom or never see broken, because a second rule usually covers for them.
+
+use crate::world::*;
+use bytes::Bytes;
+use gramme_core::locks::{Address, Owner};
+use gramme_core::terms::Term;
+use gramme_core::{Clock, NodeId, Sibling, Stamp};
+use gramme_node::Event;
+use gramme_node::request::Request;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{
+    Change, Command, Commit, Grant, Granted, Insist, Lock, Read, Recover, Run, Transact, Wanted,
+};
+use gramme_wire::{Body, PeerRequest};
+use std::sync::Arc;
+
+/// A peer sends a message, and a millisecond passes. Returns everything that the node has sent since the last look.
+fn exchange(story: &Story, from: NodeId, message: Transact) -> Vec<Said> {
+    let request = PeerRequest::Transact { shard: 0, message: Box::new(message) };
+    story.peer_says(from, story.world.now_ms(), 500_000, request);
+    story.pass_ms(1);
+    story.heard()
+}
+
+/// Returns the first message about rounds that `pick` accepts, with its receiver.
+fn find<T>(sent: &[Said], pick: impl Fn(Transact) -> Option<T>) -> Option<(NodeId, T)> {
+    sent.iter().find_map(|said| match &said.body {
+        Body::Request(PeerRequest::Transact { message, .. }) => Some((said.to, pick((**message).clone())?)),
+        _ => None,
+    })
+}
+
+fn lock_in(sent: &[Said]) -> Lock {
+    find(sent, |message| if let Transact::Lock(lock) = message { Some(lock) } else { None }).unwrap().1
+}
+
+fn recover_in(sent: &[Said]) -> Option<(NodeId, Recover)> {
+    find(sent, |message| if let Transact::Recover(recover) = message { Some(recover) } else { None })
+}
+
+fn wall_ms(story: &Story) -> u64 {
+    WALL_MS + story.world.now_ms()
+}
+
+/// A round whose executor is a node that is no home.
+fn round(story: &Story) -> Owner {
+    Owner {
+        age: Stamp::from_ms(WALL_MS),
+        executor: Address { node: story.list[3], shard: 0 },
+        round: 1,
+        attempt: 0,
+    }
+}
+
+/// That round locks the key `k`, for which the node must become the primary. The members accept its term with this clock.
+fn lock_at_new_primary(story: &Story, clock: Stamp) -> Granted {
+    let (owner, keys) = (round(story), vec![Wanted { key: key("k"), read: Read::Nothing, base: None }]);
+    let lock = Lock {
+        owner,
+        exclusive: true,
+        is_slow: false,
+        insist: Insist::No,
+        r: None,
+        w: None,
+        bytes_max: 1 << 20,
+        keys,
+    };
+    let (_, recover) = recover_in(&exchange(story, owner.executor.node, Transact::Lock(lock))).unwrap();
+    let accepted = Transact::Recovered { clock, terms: vec![(PARTITION, recover.terms[0].1, None)] };
+    let sent: Vec<Said> =
+        story.others().into_iter().flat_map(|member| exchange(story, member, accepted.clone())).collect();
+    find(&sent, |message| if let Transact::Granted(granted) = message { Some(granted) } else { None })
+        .unwrap()
+        .1
+}
+
+/// That round's commit of a transaction that sets `k` at this primary.
+fn commit(story: &Story, primary: NodeId, stamp: Stamp) -> Transact {
+    let change =
+        Change { put: put("k", "v", 1), primary: Address { node: primary, shard: 0 }, is_kept: true };
+    let (owner, changes) = (round(story), vec![Arc::new(change)]);
+    Transact::Commit(Commit {
+        owner,
+        stamp,
+        now_ms: stamp.ms(),
+        changes,
+        again: None,
+        is_last: true,
+        batch: 0,
+        ended_below: 0,
+    })
+}
+
+fn run(words: &[&'static str]) -> Run {
+    Run::pipeline(vec![Command::new(0, words.iter().map(|word| Bytes::from(*word)).collect())])
+}
+
+#[test]
+fn a_new_primary_stamps_later_than_the_members_that_accept_its_term() {
+    let story = Story::at_home();
+    let ahead = Stamp::from_ms(wall_ms(&story) + 300);
+    assert!(lock_at_new_primary(&story, ahead).clock >= ahead);
+}
+
+#[test]
+fn a_primary_accepts_the_next_term_only_once_its_locks_have_ended() {
+    let story = Story::at_home();
+    let (owner, candidate) = (lock_at_new_primary(&story, Stamp(0)).owner, story.list[1]);
+    let terms = vec![(PARTITION, Term { number: 9, node: candidate, layout: 0 })];
+    let recover = Transact::Recover(Recover { terms, lost: Vec::new(), waits_for_lost: false });
+    let accepts = |sent: &[Said]| {
+        find(sent, |message| matches!(message, Transact::Recovered { .. }).then_some(())).is_some()
+    };
+    let sent = exchange(&story, candidate, recover.clone());
+    assert!(!accepts(&sent));
+    assert!(find(&sent, |message| (message == Transact::Wound { owner }).then_some(())).is_some());
+    exchange(&story, owner.executor.node, Transact::Release { owner });
+    assert!(accepts(&exchange(&story, candidate, recover)));
+}
+
+#[test]
+fn a_member_that_returns_hears_of_the_terms_that_were_served_without_it() {
+    let story = Story::at_home();
+    lock_at_new_primary(&story, Stamp(0));
+    let member = story.list[1];
+    story.happens(Event::PeerDown(member));
+    story.happens(Event::PeerUp(member));
+    let (to, recover) = recover_in(&story.heard()).unwrap();
+    assert_eq!((to, recover.lost), (member, vec![member]));
+}
+
+#[test]
+fn a_change_has_the_stamp_of_its_round_however_late_it_is_stored() {
+    let story = Story::at_home();
+    let granted = lock_at_new_primary(&story, Stamp(0));
+    let stamp = Stamp::from_ms(wall_ms(&story));
+    story.pass_ms(15);
+    let sent = exchange(&story, granted.owner.executor.node, commit(&story, story.list[0], stamp));
+    let merge = sent.iter().find(|said| matches!(said.body, Body::Request(PeerRequest::Merge { .. })));
+    assert_eq!(record_in(merge.unwrap()).siblings()[0].stamp, stamp);
+}
+
+#[test]
+fn a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost() {
+    let story = Story::at_second_home();
+    let (primary, executor) = (story.list[0], round(&story).executor.node);
+    exchange(&story, executor, commit(&story, primary, Stamp::from_ms(wall_ms(&story))));
+    story.lose(&[executor]);
+    let resent = |message| {
+        if let Transact::Commit(commit) = message {
+            commit.again.and(Some(commit.changes[0].put.key.clone()))
+        } else {
+            None
+        }
+    };
+    assert_eq!(find(&story.heard(), resent), Some((primary, key("k"))));
+}
+
+#[test]
+fn a_wounded_round_begins_again_with_its_old_age() {
+    let story = Story::at_second_home();
+    let _reply = story.asks(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
+    let first = lock_in(&story.heard()).owner;
+    let second = lock_in(&exchange(&story, story.list[0], Transact::Wound { owner: first })).owner;
+    assert_eq!(second, Owner { attempt: 1, ..first });
+}
+
+#[test]
+fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
+    let story = Story::at_second_home();
+    let (primary, door) = (story.list[0], story.list[3]);
+    let grant = |lock: Lock, value: Option<Sibling>| {
+        let tag = value.as_ref().map(|_| 1);
+        let grant = Grant {
+            read: Read::Value,
+            value,
+            changes: Bytes::new(),
+            tag,
+            clock: Clock::default(),
+            refusal: None,
+        };
+        let (now_ms, grants) = (wall_ms(&story), vec![(lock.keys[0].key.clone(), Ok(grant))]);
+        let granted =
+            Granted { owner: lock.owner, clock: Stamp(0), now_ms, batch: 0, is_too_large: false, grants };
+        exchange(&story, primary, Transact::Granted(granted))
+    };
+    let script = "return redis.call('EXISTS', KEYS[1]) + redis.call('EXISTS', 'undeclared')";
+    let run = Arc::new(run(&["EVAL_RO", script, "1", "lease"]));
+    let lease_lock = lock_in(&exchange(&story, door, Transact::Run { id: 1, queue: None, run }));
+    let lease = Sibling {
+        stamp: Stamp::from_ms(wall_ms(&story)),
+        ttl_ms: 10,
+        ..foreign(7, 1, "held").siblings()[0].clone()
+    };
+    let other_lock = lock_in(&grant(lease_lock, Some(lease)));
+    story.pass_ms(15);
+    let replies = |message| {
+        if let Transact::Ran { result, .. } = message { Some(result.unwrap().replies) } else { None }
+    };
+    assert_eq!(find(&grant(other_lock, None), replies), Some((door, vec![Reply::Integer(0)])));
+}
