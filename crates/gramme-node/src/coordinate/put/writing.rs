@@ -1,0 +1,144 @@
+//! Waits until W nodes have a put's record, and then until each home or a fallback in its place has it.
+
+use crate::coordinate::explain::Explain;
+use crate::coordinate::plain::Left;
+use crate::coordinate::quorums::{Need, Quorums};
+use crate::coordinate::spread::{FILL_SEATS, Spread};
+use crate::env::Mono;
+use crate::peers::merge_reply;
+use crate::replica::Minted;
+use crate::shard::state::{Open, Written};
+use crate::shard::{Node, local};
+use gramme_core::{Key, Outcome, PartitionId, Verdict};
+use gramme_wire::{Done, Failure, PeerReply, Reason};
+
+/// A put whose record is in the local store and on its way to the other homes.
+pub(in crate::coordinate) struct Writing {
+    minted: Minted,
+    spread: Spread,
+    /// When the client's request times out. This node asks fallbacks for a little longer.
+    deadline: Mono,
+}
+
+impl Writing {
+    #[allow(clippy::too_many_arguments, reason = "the parts of one put, used once, on the line above")]
+    pub(super) fn start(
+        node: &Node,
+        key: Key,
+        partition: PartitionId,
+        minted: Minted,
+        need: Need,
+        buffered: bool,
+        deadline: Mono,
+        explain: Explain,
+    ) -> Writing {
+        let gather = node.0.routes.open(partition, deadline + FILL_SEATS);
+        let own = gather.ask_here(node.id());
+        if buffered {
+            local::buffer(node, partition, &key, minted.batch);
+            own(PeerReply::Merge);
+        } else {
+            node.0.store.when_durable(minted.batch, move |fate| own(merge_reply(fate)));
+        }
+        let stamp = node.home(partition).map(|home| node.vouched(&home)).unwrap_or_default();
+        let live = node.live();
+        let quorum = Quorums::new(&live, partition, need);
+        let counted = (live, quorum);
+        let parts = (partition, key, minted.sent.clone());
+        let mut spread = Spread::new(node, parts, gather, counted, buffered, explain);
+        spread.element_bytes = minted.element_bytes;
+        spread.ask_homes(true, &stamp);
+        spread.fill_seats();
+        Writing { minted, spread, deadline }
+    }
+
+    /// Takes up a put that was sent to the other homes on the plain way.
+    pub(super) fn go_on(node: &Node, left: Left) -> Writing {
+        let Left { open: Open { partition, live, began, deadline, asked, what, .. }, gather } = left;
+        let Written { key, minted, need, pw, buffered } =
+            *what.written().expect("a put has written something");
+        let own = gather.ask_here(node.id());
+        if buffered {
+            own(PeerReply::Merge);
+        } else {
+            node.0.store.when_durable(minted.batch, move |fate| own(merge_reply(fate)));
+        }
+        let stamp = node.home(partition).map(|home| node.vouched(&home)).unwrap_or_default();
+        let quorum = Quorums::new(&live, partition, Need { nodes: need, homes: pw });
+        let (parts, explain) = ((partition, key, minted.sent.clone()), Explain::new(node, false));
+        let mut spread = Spread::new(node, parts, gather, (live, quorum), buffered, explain);
+        spread.element_bytes = minted.element_bytes;
+        spread.go_on(asked.into_iter().flatten(), began, stamp);
+        Writing { minted, spread, deadline }
+    }
+
+    /// Waits until W nodes have the record, this one among them, or until that has become impossible.
+    pub(super) async fn until_reached(&mut self) -> Result<Done, Failure> {
+        loop {
+            self.spread.fill_seats();
+            let own = self.spread.quorum.has_acked(self.spread.node.id());
+            match self.spread.quorum.verdict() {
+                Verdict::Reached if own => return Ok(self.done()),
+                _ if self.spread.own_failed => return Err(self.failure()),
+                // Fails only when it is known whether this node itself has the record, since the failure says how many
+                // nodes have it.
+                Verdict::Impossible if !self.spread.quorum.is_pending(self.spread.node.id()) => {
+                    return Err(self.failure());
+                }
+                _ => {}
+            }
+            if self.spread.node.0.env.now() >= self.deadline || !self.spread.step(self.deadline).await {
+                return Err(self.failure());
+            }
+        }
+    }
+
+    /// Waits until each home, or a fallback in its place, has the record, or until nobody is left to ask. At the
+    /// deadline, asks fallbacks to take the places of the homes that are still silent. If too many puts are waiting
+    /// like this already, asks the fallbacks at once and does not wait.
+    pub(super) async fn collect_late(&mut self) {
+        self.spread.answered = true;
+        self.spread.gather.heed_silence(false);
+        let Some(_place) = self.spread.node.linger() else {
+            self.spread.seats.give_up_homes(self.spread.node.0.env.now());
+            return self.spread.fill_seats();
+        };
+        self.spread.seats.wait_for_homes(self.deadline);
+        loop {
+            self.spread.fill_seats();
+            let now = self.spread.node.0.env.now();
+            let in_time = now < self.deadline;
+            // After the deadline, waits only for fallbacks that take a home's place.
+            let end = if in_time { self.deadline } else { self.spread.gather.deadline() };
+            let is_open = in_time || (now < end && self.spread.seats.next_at(now).is_some());
+            if !is_open || !self.spread.gather.is_waiting() {
+                return;
+            }
+            self.spread.step(end).await;
+        }
+    }
+
+    fn done(&mut self) -> Done {
+        Done {
+            dot: self.minted.dot,
+            context: self.minted.context.clone(),
+            acks: self.spread.quorum.acks(),
+            buffered: self.spread.buffered,
+            siblings: self.minted.siblings as u32,
+            coordinator: self.spread.node.id(),
+            explain: self.spread.explain.take(),
+            number: self.minted.number,
+        }
+    }
+
+    fn failure(&mut self) -> Failure {
+        let reason = match self.spread.node.0.store.check() {
+            Err(cause) if self.spread.own_failed => Reason::Disk(cause.to_string()),
+            _ => self.spread.shortfall.clone(),
+        };
+        let needed = self.spread.quorum.need() as u8;
+        let explain = self.spread.explain.take();
+        let acks = self.spread.quorum.acks();
+        Failure { reason, outcome: Outcome::MaybeApplied, acks, needed, explain }
+    }
+}
