@@ -59,31 +59,33 @@ pub enum Stage<'a> {
 pub const CHECKED_SIZE_MIN: usize = 16;
 /// The keys are written and read again by at least this many clients.
 const FILLERS_MIN: usize = 256;
+/// So many clients wait longer than those that are measured.
+const FILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Load {
     /// Runs the load, and calls `told` now and then with how far it is.
     pub fn run(&self, mut told: impl FnMut(Stage<'_>)) -> Result<Report, String> {
         let speech = Speech { door: self.door, token: self.token.clone(), wait: self.wait };
         let mut check = self.checks.then(Check::default);
-        let fleet = |clients, pipeline| {
+        let fleet = |clients, pipeline, timeout| {
             Fleet::new(
                 &self.nodes,
                 self.tls.clone(),
                 speech.clone(),
                 clients,
-                self.patience,
+                timeout,
                 pipeline,
                 self.workload.size,
             )
         };
         if self.fills {
             let mut fill = Each::new(Kind::Write, (0..self.workload.keys).collect(), &mut check, &mut told);
-            fleet(self.clients.max(FILLERS_MIN), 1)?.go(&mut fill);
+            fleet(self.clients.max(FILLERS_MIN), 1, self.patience.max(FILL_TIMEOUT))?.go(&mut fill);
             if let Some(why) = fill.failure {
                 return Err(format!("the keys could not be written: {why}"));
             }
         }
-        let mut fleet_at_work = fleet(self.clients, self.pipeline.max(1))?;
+        let mut fleet_at_work = fleet(self.clients, self.pipeline.max(1), self.patience)?;
         let processes = family(&self.processes);
         let cpu_before = used(&processes);
         let began = Instant::now();
@@ -111,7 +113,7 @@ impl Load {
             report.cpu_us = cpu.map(|cpu| cpu.as_secs_f64() * 1e6 / done);
         }
         if let Some(written) = check.as_ref().map(Check::keys) {
-            match fleet(self.clients.max(FILLERS_MIN), 1) {
+            match fleet(self.clients.max(FILLERS_MIN), 1, self.patience.max(FILL_TIMEOUT)) {
                 Ok(mut fleet) => fleet.go(&mut Each::new(Kind::Read, written, &mut check, &mut told)),
                 Err(_) => written.iter().for_each(|_| check.iter_mut().for_each(Check::unread)),
             }
