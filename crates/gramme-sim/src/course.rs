@@ -88,6 +88,11 @@ impl<'a> Course<'a> {
             Healer::Exchange => facts.converged_ms = self.converge(),
             Healer::Reads => {
                 self.await_ring();
+                // A read does not repair a large collection that its node has just seen change.
+                if self.plan.knobs.fields_clients > 0 {
+                    self.asker().read_all();
+                    self.advance(self.now_ms() + SETTLE_MS);
+                }
                 unread = self.asker().read_all();
                 self.advance(self.now_ms() + SETTLE_MS);
                 self.await_late_hints();
