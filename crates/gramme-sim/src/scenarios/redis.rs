@@ -132,11 +132,9 @@ pub(super) const KILL: Scenario = Scenario {
     rare: Some((TORN, 1)),
     ..scenario("redis-kill", "one process is killed in the middle of Redis transactions", |s| {
         let (host, at) = (s.host(), within_burst(s));
-        for to in 0..s.hosts {
-            if s.rng.chance(500) {
-                s.at(at, Fault::LoseUnsent { from: host, to });
-            }
-        }
+        // If no peer got a commit that its executor has stored, nothing could keep the transaction whole.
+        let to = s.host();
+        s.at(at, Fault::LoseUnsent { from: host, to });
         s.at(at, Fault::Crash { host });
         s.at(at + 1_500, Fault::Start { host });
     })
