@@ -171,7 +171,7 @@ mod tests {
     const PARTITION: PartitionId = PartitionId(3);
 
     fn key(name: &str) -> Key {
-        Key::new("b", name.as_bytes()).unwrap()
+        Key::new("b", name.as_bytes()).expect("a sound key")
     }
 
     fn aged(age: u64) -> Owner {
