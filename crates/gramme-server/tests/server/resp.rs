@@ -437,16 +437,17 @@ fn a_command_that_has_written_some_of_its_keys_does_not_say_that_nothing_was_app
     assert!(refused.ends_with("(outcome=not_applied)"), "{refused}");
     assert_eq!(redis.ask("EXISTS a"), ":0", "of several values none is set if one is too large");
 
-    // The node takes a long command in parts, of some 4,000 keys each. The large value is in the second of three parts,
-    // and then alone in the last one.
-    for (keys, at) in [(9000, 5000), (4097, 4096)] {
+    // A command with more than 65,536 arguments runs in parts of some 4,000 keys, and the large value is in the second one.
+    for (keys, at, outcome, first) in
+        [(9000, 5000, "not_applied", "(nil)"), (33_000, 4096, "maybe_applied", "1")]
+    {
         let keys: Vec<String> = (0..keys).map(|key| format!("{at}:{key}")).collect();
         let mut long: Vec<&[u8]> = vec![b"MSET"];
         keys.iter().for_each(|key| long.extend([key.as_bytes(), b"1"]));
         long[2 * at + 2] = &large;
         let refused = redis.ask_raw(&long);
-        assert!(refused.ends_with("(outcome=maybe_applied)"), "{refused}");
-        assert_eq!(redis.ask(&format!("GET {at}:0")), "1");
+        assert!(refused.ends_with(&format!("(outcome={outcome})")), "{refused}");
+        assert_eq!(redis.ask(&format!("GET {at}:0")), first);
     }
 }
 
@@ -454,7 +455,7 @@ fn a_command_that_has_written_some_of_its_keys_does_not_say_that_nothing_was_app
 fn a_long_command_with_a_key_that_is_none_writes_nothing() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    let keys: Vec<String> = (0..5000).map(|key| format!("k{key}")).collect();
+    let keys: Vec<String> = (0..33_000).map(|key| format!("k{key}")).collect();
     let mut long: Vec<&[u8]> = vec![b"MSET"];
     keys.iter().for_each(|key| long.extend([key.as_bytes(), b"1"]));
     long[9999] = b"";
