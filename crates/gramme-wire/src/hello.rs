@@ -32,7 +32,7 @@ use crate::refusal::{self, Refusal};
 use bytes::{Bytes, BytesMut};
 use gramme_core::codec::{BadBytes, Reader, Writer};
 use gramme_core::context::Secret;
-use gramme_core::gossip::level::{NUMBERS, USERS};
+use gramme_core::gossip::level::{GROUPS, NUMBERS, USERS};
 use gramme_core::{ClusterId, LayoutHash, NodeId, StoreId};
 use siphasher::sip128::{Hasher128, SipHasher24};
 use std::collections::BTreeSet;
@@ -366,7 +366,7 @@ pub const EXTENDS: u64 = 1;
 pub const PUBSUB: u64 = 1 << 3;
 /// The feature of nodes that run Redis commands in rounds ([`crate::transact`]).
 pub const COMMANDS: u64 = 1 << 6;
-pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | NUMBERS | COMMANDS;
+pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | NUMBERS | COMMANDS | GROUPS;
 /// The oldest peer protocol of this release.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.

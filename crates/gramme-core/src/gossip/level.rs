@@ -20,9 +20,15 @@ pub const NUMBERS_FROM: u32 = 2;
 /// The feature of level 2: numbers that remember who has added to them ([`crate::counter`]).
 pub const NUMBERS: u64 = 1 << 4;
 
-/// What a node says of itself if its data directory was made by a release that knows level 1, and if by one that knows
-/// level 2. If all first members say so, the cluster is new, and no older release can come back to it.
-const MADE_WITH_LEVELS: [u64; 2] = [1 << 2, 1 << 5];
+/// The level from which streams can have consumer groups.
+pub const GROUPS_FROM: u32 = 3;
+
+/// The feature of level 3: streams with consumer groups and counters.
+pub const GROUPS: u64 = 1 << 7;
+
+/// What a node says of itself if its data directory was made by a release that knows a level, from level 1. If all first
+/// members say so, the cluster is new, and no older release can come back to it.
+const MADE_WITH_LEVELS: [u64; 3] = [1 << 2, 1 << 5, 1 << 8];
 
 /// Returns the features that a node needs in a cluster of this level.
 pub fn features_of(level: u32) -> u64 {
@@ -42,6 +48,6 @@ pub fn made_with(level: u32) -> u64 {
 }
 
 /// The feature that each level adds, from level 1.
-const FEATURES_OF_LEVELS: [u64; 2] = [USERS, NUMBERS];
+const FEATURES_OF_LEVELS: [u64; 3] = [USERS, NUMBERS, GROUPS];
 /// A feature that no node has.
 const UNKNOWN: u64 = 1 << 63;
