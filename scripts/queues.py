@@ -1,16 +1,19 @@
 #!/usr/bin/env python3
-"""Runs job queues that are made for Redis at a cluster of three nodes. While one node is killed and started again, every job must
-be done at least once. Without a fault, and while the ring changes, every job must be done exactly once.
+"""Runs job queues that are made for Redis at a cluster of three nodes. While nodes are killed or paused, every job must be done
+at least once. Without a fault, and while the ring changes, every job must be done exactly once.
 
-    scripts/queues.py                 300 jobs with each of rq, Celery, Sidekiq, bee-queue and dramatiq
+    scripts/queues.py                 300 jobs with each of rq, Celery, Sidekiq, bee-queue, dramatiq and BullMQ
     scripts/queues.py --quick         60 jobs with each
     scripts/queues.py --jobs 10000    so many jobs with each
     scripts/queues.py --fault none    all nodes stay up; with `ring` a fourth node joins and leaves; with `kill` (the default) one dies
+    scripts/queues.py --fault chaos   each node in turn is killed for 5 s, and paused for 3 s
     scripts/queues.py --with rq       only this queue; may be given several times
     scripts/queues.py --redis         at one redis-server, which is not killed
+    scripts/queues.py --throughput    jobs a second of one BullMQ queue, at the cluster and at a redis-server that syncs every write
 
 Each queue has one process that sends jobs and two that work. Each of the three prefers another node. rq, Celery and Sidekiq know
-all nodes as Sentinels. The workers of bee-queue and dramatiq connect to their own node, and their jobs are sent through all nodes at once.
+all nodes as Sentinels. The workers of the others connect to their own node, and their jobs are sent through all nodes at once.
+BullMQ's jobs have delays, retries, priorities, a rate limit and flows; those of --throughput are plain.
 A worker that ends is started again, as a service manager would do. The programs are in scripts/queues/.
 
 The libraries are installed from PyPI and npm into target/queues. Sidekiq is skipped unless its command is there, as from Debian's package
@@ -44,7 +47,14 @@ FAULTS = {
     "none": [],
     "kill": [(25, "dev kill 1"), (65, "dev start 1")],
     "ring": [(5, "dev add"), (5, "cluster commit"), (50, "dev remove 3"), (50, "cluster commit")],
+    "chaos": [
+        (percent + 24 * node, step.format(node))
+        for node in range(3)
+        for percent, steps in [(8, ["dev kill {}", "sleep 5", "dev start {}"]), (20, ["dev pause {}", "sleep 3", "dev resume {}"])]
+        for step in steps
+    ],
 }
+EXACTLY_ONCE = ("none", "ring")
 
 
 class Queue(typing.NamedTuple):
@@ -86,20 +96,26 @@ QUEUES = {
         [python("python"), PROGRAMS / "with_dramatiq.py", "send"],
         patience=30,
     ),
+    "bullmq": Queue(
+        ["node", PROGRAMS / "with_bullmq.mjs", "work"],
+        ["node", PROGRAMS / "with_bullmq.mjs", "send"],
+        patience=40,
+    ),
 }
+PLAIN_BULLMQ = QUEUES["bullmq"]._replace(sender=["node", PROGRAMS / "with_bullmq.mjs", "flood"])
 
 
 class Redis:
     """A redis-server and a Sentinel that knows it, with what this script uses of a Local cluster."""
 
-    def __init__(self, with_sentinel):
-        self.with_sentinel = with_sentinel
+    def __init__(self, with_sentinel, settings=""):
+        self.with_sentinel, self.settings = with_sentinel, settings
 
     def __enter__(self):
         self.place = tempfile.TemporaryDirectory(prefix="redis-")
         self.running = []
         server, sentinel = free_port(), free_port()
-        self.start(server, "")
+        self.start(server, self.settings)
         self.start(sentinel, f"sentinel monitor mymaster 127.0.0.1 {server} 1\n", "--sentinel")
         self.server, self.redis = server, [sentinel if self.with_sentinel else server]
         return self
@@ -134,12 +150,14 @@ class Processes:
         self.queue, self.ports, self.place = queue, ports, place
         self.done = place / "done"
         self.done.touch()
+        self.counted, self.counted_bytes = collections.Counter(), 0
         self.environment = {
             **os.environ,
             "DONE": str(self.done),
             "JOBS": str(jobs),
+            "EXACTLY_ONCE": "yes" if fault in EXACTLY_ONCE else "",
             # When the jobs of a silent worker go to another one. Without a kill, a slow machine must not cause that.
-            "REDELIVER_MS": "5000" if fault == "kill" else "600000",
+            "REDELIVER_MS": "600000" if fault in EXACTLY_ONCE else "5000",
             "NODE_PATH": str(INSTALLED / "node_modules"),
             "PYTHONPATH": str(PROGRAMS),
             "PYTHONPYCACHEPREFIX": str(INSTALLED / "compiled"),
@@ -158,7 +176,12 @@ class Processes:
 
     def counts(self):
         """Returns how often each job was done."""
-        return collections.Counter(self.done.read_text().split())
+        with self.done.open("rb") as done:
+            done.seek(self.counted_bytes)
+            lines, newline, _ = done.read().rpartition(b"\n")
+        self.counted_bytes += len(lines + newline)
+        self.counted.update(lines.split())
+        return self.counted
 
     def restart(self):
         """Starts workers again that have ended, and returns how many."""
@@ -184,25 +207,37 @@ class Processes:
             yield from log.read_text(errors="replace").splitlines()[-15:]
 
 
-def run(name, cluster, jobs, fault):
-    """Runs a queue until all jobs are done, or no more come. Prints what became of them, and returns whether that is well."""
-    queue, to_come = QUEUES[name], list(FAULTS[fault])
+def disturb(cluster: Local, step: str) -> None:
+    """Takes one step of FAULTS."""
+    words = step.split()
+    if words[0] == "sleep":
+        time.sleep(float(words[1]))
+    elif words == ["cluster", "commit"]:
+        cluster.order(*words, cluster.plan(), "--wait")
+    else:
+        cluster.order(*words)
+
+
+def run(name, queue, cluster, jobs, fault):
+    """Runs a queue until all jobs are done, or no more come, and prints what became of them. Returns the jobs a second from the first
+    job to the last, or None if a job was not done as often as it should be."""
+    to_come = list(FAULTS[fault])
     with tempfile.TemporaryDirectory(prefix="queue-", ignore_cleanup_errors=True) as place:
         begun = last = time.monotonic()
         processes = Processes(queue, cluster.redis, jobs, pathlib.Path(place), fault)
         counts, restarts, in_vain = {}, 0, 0
+        first, done_at_first = begun, 0
         try:
             # A sender that waits for results ends after the last job.
             while len(counts) < jobs or processes.sender.poll() is None:
                 time.sleep(0.05)
-                before, counts = counts, processes.counts()
-                if counts != before:
+                before, counts = len(counts), processes.counts()
+                if len(counts) > before:
                     last, in_vain = time.monotonic(), 0
+                    if not before and len(counts) < jobs:
+                        first, done_at_first = last, len(counts)
                 while to_come and 100 * len(counts) >= to_come[0][0] * jobs:
-                    words = to_come.pop(0)[1].split()
-                    if words == ["cluster", "commit"]:
-                        words += [cluster.plan(), "--wait"]
-                    cluster.order(*words)
+                    disturb(cluster, to_come.pop(0)[1])
                     last = time.monotonic()
                 ended = processes.restart()
                 restarts, in_vain = restarts + ended, in_vain + ended
@@ -212,12 +247,27 @@ def run(name, cluster, jobs, fault):
             processes.end()
         counts = processes.counts()
         twice, lost = sum(count > 1 for count in counts.values()), jobs - len(counts)
-        is_well = not lost and processes.sender.returncode == 0 and (fault == "kill" or not twice)
+        is_well = not lost and processes.sender.returncode == 0 and (fault not in EXACTLY_ONCE or not twice)
         notes = f"; workers started again: {restarts}" if restarts else ""
         print(f"{name:<9} {jobs} jobs, {len(counts)} done, {twice} twice, {last - begun:.1f} s{notes}", flush=True)
         if not is_well:
-            print(*processes.logs(), sep="\n", file=sys.stderr)
-        return is_well
+            missing = [number for number in range(jobs) if b"%d" % number not in counts]
+            print(f"the first jobs that were not done: {missing[:20]}", *processes.logs(), sep="\n", file=sys.stderr)
+            return None
+        return (jobs - done_at_first) / (last - first)
+
+
+def compare_throughput(jobs: int) -> None:
+    """Prints how many jobs a second pass through one BullMQ queue, at a redis-server that syncs every write and at a cluster."""
+    with Redis(False, 'appendonly yes\nappendfsync always\nsave ""\n') as server:
+        at_redis = run("redis", PLAIN_BULLMQ, server, jobs, "none")
+    with Local() as cluster:
+        at_gramme = run("gramme", PLAIN_BULLMQ, cluster, jobs, "none")
+    if not (at_redis and at_gramme):
+        sys.exit("not every job was done exactly once")
+    print(f"redis-server, appendfsync always: {at_redis:.0f} jobs/s")
+    print(f"gramme, three nodes, engine log:  {at_gramme:.0f} jobs/s")
+    print(f"ratio: {at_gramme / at_redis:.2f}")
 
 
 def install(names):
@@ -232,8 +282,8 @@ def install(names):
         subprocess.run([python("pip"), "install", "-q", "--no-compile", *packages, REDIS_PACKAGE], check=True)
         marker.write_text("\n".join({*installed, *packages, REDIS_PACKAGE}))
     lock, marker = (PROGRAMS / "package-lock.json").read_text(), INSTALLED / "installed-lock.json"
-    if "bee-queue" in names and not (marker.exists() and marker.read_text() == lock):
-        print("installing bee-queue", file=sys.stderr)
+    if {"bee-queue", "bullmq"} & set(names) and not (marker.exists() and marker.read_text() == lock):
+        print("installing bee-queue and BullMQ", file=sys.stderr)
         for file in PROGRAMS.glob("package*.json"):
             shutil.copy(file, INSTALLED)
         subprocess.run(["npm", "ci", "--silent", "--no-audit", "--no-fund"], cwd=INSTALLED, check=True)
@@ -244,12 +294,19 @@ def main():
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--quick", action="store_true")
     options.add_argument("--jobs", type=int)
-    options.add_argument("--fault", choices=FAULTS, default="kill")
+    options.add_argument("--fault", choices=FAULTS)
     options.add_argument("--redis", action="store_true")
+    options.add_argument("--throughput", action="store_true")
     options.add_argument("--with", action="append", choices=QUEUES, dest="names")
     args = options.parse_args()
-    if args.redis and not shutil.which("redis-server"):
-        sys.exit("redis-server is missing: install it, or leave out --redis")
+    if (args.redis or args.throughput) and not shutil.which("redis-server"):
+        sys.exit("redis-server is missing: install it, or leave out --redis and --throughput")
+    if args.throughput:
+        if args.names or args.redis or args.fault not in (None, "none"):
+            options.error("--throughput runs BullMQ without faults: leave out --with, --redis and --fault")
+        install(["bullmq"])
+        compare_throughput(args.jobs or (1000 if args.quick else 30_000))
+        return
     names = args.names or list(QUEUES)
     if "sidekiq" in names and not shutil.which("sidekiq"):
         print("skipped sidekiq: its command is missing; Debian has it in ruby-sidekiq", file=sys.stderr)
@@ -258,9 +315,10 @@ def main():
             sys.exit(2)
     install(names)
     failed = []
+    jobs, fault = args.jobs or (60 if args.quick else 300), "none" if args.redis else args.fault or "kill"
     for name in names:
-        with Redis(name not in ("bee-queue", "dramatiq")) if args.redis else Local() as cluster:
-            if not run(name, cluster, args.jobs or (60 if args.quick else 300), "none" if args.redis else args.fault):
+        with Redis(name in ("rq", "celery", "sidekiq")) if args.redis else Local() as cluster:
+            if not run(name, QUEUES[name], cluster, jobs, fault):
                 failed.append(name)
     if failed:
         sys.exit(f"not every job was done as often as it should be with {', '.join(failed)}")
