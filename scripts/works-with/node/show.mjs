@@ -1,8 +1,15 @@
 // Prints what a program does with its library: a line for each operation, with its name and its result.
 import { readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
 
 // The address of the server.
 export const url = process.argv[2]
+
+// For an application: the address of another node, where its workers connect.
+export const workerUrl = process.argv[3]
+
+// Loads a library that the type checker does not have.
+export const load = createRequire(import.meta.url)
 
 // The first line: the library and its installed version.
 export function library(name, installed = name) {
@@ -49,4 +56,19 @@ export async function isGone(read) {
     await new Promise(resolve => setTimeout(resolve, 10))
   }
   return true
+}
+
+/**
+ * Reads a value until it is truthy, and returns it. Throws after 30 seconds.
+ * @template T
+ * @param {() => T | Promise<T>} read
+ */
+export async function until(read) {
+  const deadline = Date.now() + 30_000
+  for (;;) {
+    const value = await read()
+    if (value) return value
+    if (Date.now() > deadline) throw new Error(`waited in vain for ${read}`)
+    await new Promise(resolve => setTimeout(resolve, 20))
+  }
 }

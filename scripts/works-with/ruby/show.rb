@@ -16,3 +16,14 @@ def gone?
   end
   true
 end
+
+# Reads a value until it is truthy, and returns it. Raises after 30 seconds.
+def wait_until
+  deadline = Process.clock_gettime(Process::CLOCK_MONOTONIC) + 30
+  until (value = yield)
+    raise "waited in vain" if Process.clock_gettime(Process::CLOCK_MONOTONIC) > deadline
+
+    sleep 0.02
+  end
+  value
+end
