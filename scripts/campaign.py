@@ -29,6 +29,7 @@ def parts(first, scale):
 
     walk = [SIM, "walk", "--steps", "160", "--first-seed", str(first)]
     planted = ["cargo", "planted", "test", "--release", "-p"]
+    build = ["cargo", "build", "--quiet", "--release", "-p", "gramme"]
     # Without --release, since only then does the code check its sums for overflow.
     damaged = ["cargo", "test"]
     for crate in ["gramme-core", "gramme-wire", "gramme-storage", "gramme-node", "gramme-server", "gramme"]:
@@ -54,6 +55,10 @@ def parts(first, scale):
         "input": [["env", f"GRAMME_DAMAGED_FIRST={first}", f"GRAMME_DAMAGED_INPUTS={runs(50_000)}", *damaged, "damaged"]],
         "instructions": [["scripts/instructions.py"]],
         "processes": [["cargo", "test", "--release", "-p", "gramme-storage", "-p", "gramme", "--", "--ignored"]],
+        "queues": [build]
+        + [["scripts/queues.py", "--with", "bullmq", "--jobs", runs(100_000), "--fault", fault] for fault in ["none", "ring", "chaos"]]
+        + [["scripts/queues.py", "--jobs", runs(1000), "--fault", fault] for fault in ["kill", "ring"]],
+        "libraries": [build, ["scripts/works-with/run"]],
     }
 
 
