@@ -7,6 +7,7 @@ mod begin;
 mod between;
 mod board;
 mod buckets;
+mod client_commands;
 mod cluster;
 mod databases;
 mod exact;

@@ -1,5 +1,6 @@
 //! The clients of the Redis door, as CLIENT LIST shows them. CLIENT KILL can disconnect each of them.
 
+use super::session::blocked::Unblocking;
 use crate::service::Service;
 use crate::users::DEFAULT;
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 use tokio::sync::Notify;
 
@@ -21,6 +22,10 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) fn all(&self) -> Vec<Arc<Client>> {
         self.lock().values().cloned().collect()
+    }
+
+    pub(super) fn find(&self, id: i64) -> Option<Arc<Client>> {
+        self.lock().get(&id).cloned()
     }
 
     /// Returns how many clients have connected since the start.
@@ -61,6 +66,8 @@ pub(super) struct State {
     /// The client's last command, and the time when this command arrived.
     pub(super) command: &'static str,
     pub(super) heard: Instant,
+    /// Alive while the client is blocked.
+    pub(super) unblocking: Weak<Unblocking>,
 }
 
 impl State {
@@ -92,7 +99,12 @@ impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.state();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let flags = if state.listens() { "P" } else { "N" };
+        let flags = match (state.listens(), state.unblocking.strong_count() > 0) {
+            (true, true) => "Pb",
+            (true, false) => "P",
+            (false, true) => "b",
+            (false, false) => "N",
+        };
         write!(f, "id={} addr={} laddr={} name={} ", self.id, self.address, self.door, text(&state.name))?;
         write!(f, "age={} idle={} ", self.since.elapsed().as_secs(), state.heard.elapsed().as_secs())?;
         write!(f, "flags={flags} db={} ", state.database)?;
@@ -129,6 +141,7 @@ impl Listed {
             watched: 0,
             command: "NULL",
             heard: now,
+            unblocking: Weak::new(),
         };
         let id = clients.last.fetch_add(1, Ordering::Relaxed) + 1;
         let (state, leave, is_leaving) = (Mutex::new(state), Notify::new(), AtomicBool::new(false));

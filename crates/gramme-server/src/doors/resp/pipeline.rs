@@ -80,7 +80,7 @@ pub(super) async fn take_commands(
                         reply(shard, session, out, op, &began, &answer);
                     }
                     Started::Blocked(waiting) => {
-                        session.waiting = Some(*waiting);
+                        session.block(waiting);
                         return Taken::Some;
                     }
                 }
@@ -245,7 +245,9 @@ pub(super) fn reply(
     began: &Began,
     answer: &Reply,
 ) {
-    answer.write(&mut Replies::new(session.version(), out));
+    if session.takes_reply(answer) {
+        answer.write(&mut Replies::new(session.version(), out));
+    }
     let (service, took) = (&shard.service, began.at.elapsed());
     shard.metrics.request(Door::Resp, op, answer.label(), took);
     if took >= SLOW {

@@ -104,7 +104,7 @@ fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[By
             "cluster" if word(&args[1]) == "countkeysinslot" => with(Read, scope.bucket(), b""),
             "cluster" => None,
             "acl" if matches!(&*word(&args[1]), "whoami" | "cat" | "genpass" | "help") => None,
-            "client" if !matches!(&*word(&args[1]), "list" | "kill") => None,
+            "client" if !matches!(&*word(&args[1]), "list" | "kill" | "unblock") => None,
             _ => all(Admin),
         },
     }

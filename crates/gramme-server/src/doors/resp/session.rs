@@ -1,8 +1,10 @@
 //! The state of a connection, and the commands about connections and servers. Texts are those of Redis 7.2.
 
-mod client;
+pub(super) mod blocked;
+pub(super) mod client;
 pub(super) mod cluster;
 pub(super) mod command;
+pub(super) mod config;
 pub(super) mod help;
 pub(super) mod sentinel;
 pub(super) mod server;
@@ -13,8 +15,7 @@ use super::command::Command;
 use super::handlers::{Handler, ReplyFuture, handler};
 use super::scope::Scope;
 use super::transaction::{self, Queue, Watched};
-use super::waiting::Waiting;
-use super::{ShardHandle, parts, pipeline, rights, table, word};
+use super::{ShardHandle, parts, rights, table, word};
 use crate::doors::words;
 use crate::keys::databases;
 use crate::keys::databases::Closed;
@@ -22,17 +23,18 @@ use crate::peers::Delivery;
 use crate::service::Service;
 use crate::users::refusals::Why;
 use crate::users::{DEFAULT, Presented, Who};
+use blocked::Blocked;
 use bytes::Bytes;
-use client::{bad_name, is_name};
+use client::{Muted, bad_name, is_name};
 use gramme_commands::errors::SHOWN_BYTES_MAX;
 pub(super) use gramme_commands::errors::{unknown_subcommand, wrong_number};
 use gramme_commands::numbers::integer;
 use gramme_commands::table::{Entry, Run};
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::DATABASES;
-use gramme_wire::Outgoing;
 use gramme_wire::resp::Reply;
 use gramme_wire::resp::Version;
+use std::cell::Cell;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -52,8 +54,8 @@ pub(super) struct Session {
     pub(super) queue: Option<Queue>,
     pub(super) watched: Watched,
     subscriptions: Subscriptions,
-    /// The command for which the client waits. Its later commands wait too.
-    pub(super) waiting: Option<Waiting>,
+    pub(super) waiting: Option<Blocked>,
+    muted: Cell<Muted>,
     /// What is on its way to the client.
     pub(super) deliveries: Vec<Delivery>,
     /// Whether the node counts the answers that the client has not read yet.
@@ -85,6 +87,7 @@ impl Session {
             queue: None,
             watched: Watched::new(),
             waiting: None,
+            muted: Cell::new(Muted::No),
             deliveries: Vec::new(),
             has_unread: false,
             over: false,
@@ -134,30 +137,6 @@ impl Session {
     /// Closes the connection once its answers are written.
     pub(super) fn end(&mut self) {
         self.over = true;
-    }
-
-    /// Resolves when the command for which the client waits should run again.
-    pub(super) async fn is_due(&self) {
-        if let Some(waiting) = &self.waiting {
-            waiting.due().await;
-        }
-    }
-
-    /// Runs the command for which the client waits again, and answers if it has found something, or if the client has lost
-    /// the permission meanwhile.
-    pub(super) async fn try_again(&mut self, shard: &ShardHandle, out: &mut Outgoing) {
-        let Some(mut waiting) = self.waiting.take() else { return };
-        let outcome = match self.permitted(&shard.service, &waiting.args) {
-            Ok(_) => waiting.again(shard).await,
-            Err(refusal) => Some((refusal, Vec::new())),
-        };
-        match outcome {
-            Some((answer, deliveries)) => {
-                self.deliveries.extend(deliveries);
-                pipeline::reply(shard, self, out, waiting.command.op(), &waiting.began, &answer);
-            }
-            None => self.waiting = Some(waiting),
-        }
     }
 
     /// Returns how many bytes the commands since MULTI take.
@@ -310,6 +289,7 @@ impl Session {
         (self.scope, self.queue) = (Scope::default(), None);
         self.watched.clear();
         self.subscriptions.clear();
+        self.muted.set(Muted::No);
         Reply::Simple("RESET")
     }
 

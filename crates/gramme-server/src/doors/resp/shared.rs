@@ -3,6 +3,7 @@
 use super::clients::Clients;
 use super::figures::Figures;
 use super::script::Scripts;
+use super::session::config::Encodings;
 use super::session::sentinel::failover::Failover;
 use super::slow::SlowLog;
 use super::unread::Unread;
@@ -21,6 +22,7 @@ pub(crate) struct Shared {
     pub(crate) unread: Unread,
     pub(super) figures: Figures,
     pub(super) scripts: Scripts,
+    pub(super) encodings: Encodings,
     pub(super) failover: Failover,
     pub(crate) busy: BusyKeys,
     pub(crate) arrivals: Arrivals,

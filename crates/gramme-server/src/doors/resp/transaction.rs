@@ -46,7 +46,9 @@ impl Queue {
     pub(super) fn add(&mut self, entry: &Entry, args: &[Bytes], affordable_bytes: usize) -> Reply {
         let bytes_max = TRANSACTION_BYTES_MAX.min(affordable_bytes);
         let bytes = self.bytes + args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
-        let refusal = if entry.is_alone() {
+        // CLIENT REPLY would leave holes in the reply of EXEC.
+        let mutes = entry.name == "client" && args[1].eq_ignore_ascii_case(b"reply");
+        let refusal = if entry.is_alone() || mutes {
             Reply::err("Command not allowed inside a transaction")
         } else if let Some(unknown) = bad_subcommand(entry, args) {
             unknown

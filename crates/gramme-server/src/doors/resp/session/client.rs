@@ -1,17 +1,53 @@
-//! CLIENT: lists, names and disconnects clients.
+//! CLIENT: lists, names, mutes and disconnects clients.
 
+use super::blocked::unblock;
 use super::{Session, unknown_subcommand, word, wrong_number};
 use crate::doors::resp::ShardHandle;
 use crate::doors::resp::clients::Client;
+use crate::doors::resp::handlers::ReplyFuture;
 use crate::users::{DEFAULT, Users};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_wire::resp::Reply;
 use std::sync::Arc;
 
+/// Which replies a client has switched off with CLIENT REPLY.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Muted {
+    No,
+    /// So many of the next replies.
+    Next(u8),
+    All,
+}
+
+/// `CLIENT subcommand [argument...]`.
+pub(in crate::doors::resp) fn client<'a>(
+    session: &'a mut Session,
+    shard: &'a ShardHandle,
+    args: &'a [Bytes],
+) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        match (&*word(&args[1]), &args[2..]) {
+            ("unblock", [id, reason @ ..]) if reason.len() <= 1 => {
+                unblock(shard, id, reason.first()).await.unwrap_or_else(|refusal| refusal)
+            }
+            _ => session.client(shard, args),
+        }
+    })
+}
+
 impl Session {
-    /// `CLIENT subcommand [argument...]`.
-    pub(in crate::doors::resp) fn client(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Reply {
+    /// Returns whether the client gets the next reply. As in Redis, a subscriber always gets its confirmations.
+    pub(in crate::doors::resp) fn takes_reply(&self, reply: &Reply) -> bool {
+        match self.muted.get() {
+            Muted::No => return true,
+            Muted::Next(count) => self.muted.set(if count > 1 { Muted::Next(count - 1) } else { Muted::No }),
+            Muted::All => {}
+        }
+        matches!(reply, Reply::Push(_) | Reply::Several(_))
+    }
+
+    fn client(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Reply {
         let client = self.listed.client();
         match (&*word(&args[1]), &args[2..]) {
             ("id", []) => Reply::Integer(client.id),
@@ -43,6 +79,16 @@ impl Session {
             ("kill", [_, ..]) => {
                 let service = &shard.service;
                 self.kill(&service.redis.clients.all(), &service.cluster.users, &args[2..])
+            }
+            ("reply", [mode]) => {
+                self.muted.set(match (&*word(mode), self.muted.get()) {
+                    ("on", _) => Muted::No,
+                    ("off", _) | ("skip", Muted::All) => Muted::All,
+                    // This command's own reply is the first.
+                    ("skip", _) => Muted::Next(2),
+                    _ => return Reply::err("syntax error"),
+                });
+                Reply::Ok
             }
             // A node never disconnects clients to free memory, and it has no eviction that reads could influence. So
             // these options change nothing.
@@ -146,5 +192,5 @@ pub(super) fn bad_name() -> Reply {
     Reply::err("Client names cannot contain spaces, newlines or special characters.")
 }
 
-const SUBCOMMANDS: [&str; 8] =
-    ["id", "info", "getname", "setname", "setinfo", "kill", "no-evict", "no-touch"];
+const SUBCOMMANDS: [&str; 10] =
+    ["id", "info", "getname", "setname", "setinfo", "kill", "no-evict", "no-touch", "reply", "unblock"];

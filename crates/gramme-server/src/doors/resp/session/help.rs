@@ -58,8 +58,10 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
             ("LIST [TYPE (NORMAL|PUBSUB) | ID <id> [...]]", "Returns what is known of the connections."),
             ("NO-EVICT (ON|OFF)", "Changes nothing: no client is evicted."),
             ("NO-TOUCH (ON|OFF)", "Changes nothing: no key is evicted."),
+            ("REPLY (ON|OFF|SKIP)", "Switches replies on or off, or skips the next one."),
             ("SETINFO (LIB-NAME|LIB-VER) <value>", "Says which library the client uses."),
             ("SETNAME <name>", "Gives this connection a name."),
+            ("UNBLOCK <id> [TIMEOUT|ERROR]", "Ends the wait of a blocked client."),
         ],
     ),
     (
@@ -91,7 +93,16 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
             ),
         ],
     ),
-    ("config", &[("GET <pattern> [...]", "Returns the parameters whose names match.")]),
+    (
+        "config",
+        &[
+            ("GET <pattern> [...]", "Returns the parameters whose names match."),
+            (
+                "SET <name> <value> [...]",
+                "Sets notify-keyspace-events, or parameters of encodings, which change nothing.",
+            ),
+        ],
+    ),
     (
         "latency",
         &[

@@ -1,7 +1,6 @@
-//! INFO, CONFIG GET and TIME, with which clients and tools look at a server before they use it.
+//! INFO and TIME, with which clients and tools look at a server before they use it.
 
 use super::sentinel::run_id;
-use super::{unknown_subcommand, wrong_number};
 use crate::doors::resp::figures::{Figures, Line};
 use crate::doors::resp::word;
 use crate::keys::buckets;
@@ -11,60 +10,10 @@ use crate::service::Service;
 use crate::tally::RedisTally;
 use bytes::Bytes;
 use gramme_commands::REDIS_VERSION;
-use gramme_commands::glob::Pattern;
-use gramme_core::limits::{
-    DATABASES, PATTERN_BYTES_MAX, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
-};
 use gramme_storage::Engine;
 use gramme_wire::resp::Reply;
 use std::fmt::Write as _;
 use std::sync::Arc;
-
-/// `CONFIG GET pattern...`.
-pub(in crate::doors::resp) fn config(service: &Service, args: &[Bytes]) -> Reply {
-    match (&*word(&args[1]), &args[2..]) {
-        ("get", []) => wrong_number("config|get"),
-        // A parsed pattern takes many times the memory of its text.
-        ("get", patterns @ [_, _, ..])
-            if patterns.iter().map(Bytes::len).sum::<usize>().max(patterns.len()) > PATTERN_BYTES_MAX =>
-        {
-            Reply::err(format_args!(
-                "the patterns have more than {PATTERN_BYTES_MAX} bytes together: send fewer"
-            ))
-        }
-        ("get", patterns) => {
-            let read = |pattern: &Bytes| Pattern::read(word(pattern).as_bytes());
-            let patterns = match patterns.iter().map(read).collect::<Result<Vec<Pattern>, Reply>>() {
-                Ok(patterns) => patterns,
-                Err(refusal) => return refusal,
-            };
-            let limits = [
-                ("databases", DATABASES as u64),
-                ("maxmemory", service.memory.budget.limits.limit_bytes),
-                ("proto-max-bulk-len", VALUE_BYTES_MAX as u64),
-                ("slowlog-log-slower-than", 1000 * SLOW_COMMAND_MS),
-                ("slowlog-max-len", SLOW_COMMANDS_MAX as u64),
-            ];
-            let limits = limits.map(|(name, limit)| (name, limit.to_string()));
-            let known = PARAMETERS.iter().map(|&(name, value)| (name, value));
-            let known = known.chain(limits.iter().map(|(name, limit)| (*name, &**limit)));
-            let wanted =
-                known.filter(|(name, _)| patterns.iter().any(|pattern| pattern.matches(name.as_bytes())));
-            Reply::Map(
-                wanted.map(|(name, value)| (Reply::Text(name.into()), Reply::Text(value.into()))).collect(),
-            )
-        }
-        ("set", [name, ..]) if word(name) == "maxmemory" => Reply::err(
-            "CONFIG SET failed (possibly related to argument 'maxmemory') - can't set immutable config: set storage.memory_mb and restart the node",
-        ),
-        ("set", [name, ..]) => Reply::err(format_args!(
-            "CONFIG SET failed (possibly related to argument '{}') - can't set immutable config",
-            String::from_utf8_lossy(name)
-        )),
-        ("set", _) => wrong_number("config|set"),
-        _ => unknown_subcommand("CONFIG", &args[1]),
-    }
-}
 
 /// `INFO [section...]`.
 pub(in crate::doors::resp) async fn info(service: &Arc<Service>, args: &[Bytes]) -> Reply {
@@ -215,11 +164,3 @@ pub(in crate::doors::resp) fn time(service: &Service) -> Reply {
 
 /// The unit of the times in `/proc`, whatever the kernel counts in.
 const TICKS_PER_S: f64 = 100.0;
-/// The parameters that tools ask for, with the values that describe this node best.
-const PARAMETERS: [(&str, &str); 5] = [
-    ("save", ""),
-    ("appendonly", "yes"),
-    ("maxmemory-policy", "noeviction"),
-    ("timeout", "0"),
-    ("replica-read-only", "no"),
-];

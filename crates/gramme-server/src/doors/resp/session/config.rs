@@ -1,0 +1,167 @@
+//! CONFIG GET and CONFIG SET.
+
+use super::{unknown_subcommand, wrong_number};
+use crate::doors::resp::word;
+use crate::service::Service;
+use bytes::Bytes;
+use gramme_commands::glob::Pattern;
+use gramme_commands::numbers::integer;
+use gramme_core::limits::{
+    DATABASES, PATTERN_BYTES_MAX, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
+};
+use gramme_wire::resp::Reply;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+/// The values of [`ENCODINGS`] at this node. They change nothing, and only CONFIG GET shows them.
+pub(in crate::doors::resp) struct Encodings([AtomicI64; ENCODINGS.len()]);
+
+impl Default for Encodings {
+    fn default() -> Encodings {
+        Encodings(ENCODINGS.map(|(_, default, _)| AtomicI64::new(default)))
+    }
+}
+
+/// `CONFIG GET pattern...` and `CONFIG SET name value...`.
+pub(in crate::doors::resp) async fn config(service: &Service, args: &[Bytes]) -> Reply {
+    let result = match (&*word(&args[1]), &args[2..]) {
+        ("get", []) => Err(wrong_number("config|get")),
+        ("get", patterns) => get(service, patterns),
+        ("set", [] | [_]) => Err(wrong_number("config|set")),
+        ("set", pairs) => set(service, pairs).await,
+        _ => Err(unknown_subcommand("CONFIG", &args[1])),
+    };
+    result.unwrap_or_else(|refusal| refusal)
+}
+
+fn get(service: &Service, patterns: &[Bytes]) -> Result<Reply, Reply> {
+    // A parsed pattern takes many times the memory of its text.
+    if patterns.len() > 1
+        && patterns.iter().map(Bytes::len).sum::<usize>().max(patterns.len()) > PATTERN_BYTES_MAX
+    {
+        return Err(Reply::err(format_args!(
+            "the patterns have more than {PATTERN_BYTES_MAX} bytes together: send fewer"
+        )));
+    }
+    let read = |pattern: &Bytes| Pattern::read(word(pattern).as_bytes());
+    let patterns = patterns.iter().map(read).collect::<Result<Vec<Pattern>, Reply>>()?;
+    let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
+    let wanted = parameters(service).into_iter().filter(|(name, _)| is_wanted(name));
+    Ok(Reply::Map(wanted.map(|(name, value)| (Reply::Text(name.into()), Reply::Text(value))).collect()))
+}
+
+/// Returns the parameters that tools ask for, with the values that describe this node best.
+fn parameters(service: &Service) -> Vec<(&'static str, String)> {
+    let mut all = vec![
+        ("save", String::new()),
+        ("appendonly", "yes".into()),
+        ("maxmemory-policy", "noeviction".into()),
+        ("timeout", "0".into()),
+        ("replica-read-only", "no".into()),
+        ("databases", DATABASES.to_string()),
+        ("maxmemory", service.memory.budget.limits.limit_bytes.to_string()),
+        ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
+        ("slowlog-log-slower-than", (1000 * SLOW_COMMAND_MS).to_string()),
+        ("slowlog-max-len", SLOW_COMMANDS_MAX.to_string()),
+    ];
+    for ((names, ..), value) in ENCODINGS.iter().zip(&service.redis.encodings.0) {
+        all.extend(names.iter().map(|name| (*name, value.load(Relaxed).to_string())));
+    }
+    all
+}
+
+/// Sets all parameters or none.
+async fn set(service: &Service, pairs: &[Bytes]) -> Result<Reply, Reply> {
+    if !pairs.len().is_multiple_of(2) {
+        return Err(Reply::err("syntax error"));
+    }
+    let (mut names, mut encodings) = (BTreeSet::new(), Vec::new());
+    for pair in pairs.chunks_exact(2) {
+        let (name, value) = (word(&pair[0]), &pair[1]);
+        let refuse = |why: &dyn Display| failed(&String::from_utf8_lossy(&pair[0]), why);
+        match (&*name, ENCODINGS.iter().position(|(names, ..)| names.contains(&&*name))) {
+            _ if names.contains(&name) => return Err(refuse(&"duplicate parameter")),
+            (_, Some(position)) => {
+                encodings.push((position, ENCODINGS[position].2.parse(value).map_err(|why| refuse(&why))?));
+            }
+            ("maxmemory", _) => {
+                return Err(refuse(
+                    &"can't set immutable config: set storage.memory_mb and restart the node",
+                ));
+            }
+            _ => return Err(refuse(&"can't set immutable config")),
+        }
+        names.insert(name);
+    }
+    encodings
+        .into_iter()
+        .for_each(|(position, value)| service.redis.encodings.0[position].store(value, Relaxed));
+    Ok(Reply::Ok)
+}
+
+fn failed(name: &str, why: &dyn Display) -> Reply {
+    Reply::err(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {why}"))
+}
+
+/// The values that a parameter takes.
+#[derive(Clone, Copy)]
+enum Values {
+    Between(i64, i64),
+    /// A number of bytes, perhaps with a unit.
+    Memory,
+}
+
+impl Values {
+    fn parse(self, text: &Bytes) -> Result<i64, String> {
+        match self {
+            Values::Between(min, max) => match integer(text) {
+                Ok(number) if (min..=max).contains(&number) => Ok(number),
+                Ok(_) => Err(format!("argument must be between {min} and {max} inclusive")),
+                Err(_) => Err("argument couldn't be parsed into an integer".into()),
+            },
+            Values::Memory => {
+                let text = word(text);
+                let (digits, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+                let factor = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
+                let bytes = digits
+                    .parse::<i64>()
+                    .ok()
+                    .zip(factor)
+                    .and_then(|(count, factor)| count.checked_mul(factor));
+                bytes.ok_or_else(|| "argument must be a memory value".into())
+            }
+        }
+    }
+}
+
+const COUNT: Values = Values::Between(0, i64::MAX);
+const UNITS: [(&str, i64); 8] = [
+    ("", 1),
+    ("b", 1),
+    ("k", 1000),
+    ("kb", 1 << 10),
+    ("m", 1_000_000),
+    ("mb", 1 << 20),
+    ("g", 1_000_000_000),
+    ("gb", 1 << 30),
+];
+/// The parameters that tune how Redis keeps values in memory: their names, their defaults and their values.
+const ENCODINGS: [(&[&str], i64, Values); 12] = [
+    (&["hash-max-listpack-entries", "hash-max-ziplist-entries"], 512, COUNT),
+    (&["hash-max-listpack-value", "hash-max-ziplist-value"], 64, Values::Memory),
+    (
+        &["list-max-listpack-size", "list-max-ziplist-size"],
+        -2,
+        Values::Between(i32::MIN as i64, i32::MAX as i64),
+    ),
+    (&["list-compress-depth"], 0, Values::Between(0, i32::MAX as i64)),
+    (&["set-max-intset-entries"], 512, COUNT),
+    (&["set-max-listpack-entries"], 128, COUNT),
+    (&["set-max-listpack-value"], 64, COUNT),
+    (&["zset-max-listpack-entries", "zset-max-ziplist-entries"], 128, COUNT),
+    (&["zset-max-listpack-value", "zset-max-ziplist-value"], 64, Values::Memory),
+    (&["stream-node-max-entries"], 100, COUNT),
+    (&["stream-node-max-bytes"], 4096, Values::Memory),
+    (&["hll-sparse-max-bytes"], 3000, Values::Memory),
+];
