@@ -9,7 +9,10 @@
 mod cache;
 mod calls;
 mod convert;
+mod libraries;
 mod lua;
+mod native;
+mod shebang;
 mod watchdog;
 
 use crate::numbers::integer;
@@ -21,7 +24,7 @@ use calls::Rules;
 use gramme_core::Key;
 use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_wire::resp::Reply;
-use lua::Script;
+use lua::{Request, Script};
 use std::rc::Rc;
 use watchdog::Abort;
 pub use watchdog::{Meter, Timer, count_checks};
@@ -57,13 +60,17 @@ pub fn parse(
 ) -> Result<KeyCommand, Reply> {
     let keys = keys_among(args)?.to_vec();
     let arguments = args[3 + keys.len()..].to_vec();
-    let key = |arg: &Bytes| Key::new(bucket, arg).map(Some).map_err(Reply::err);
-    let declared: Rc<[Option<Key>]> = keys.iter().map(key).collect::<Result<_, _>>()?;
-    let rules =
-        Rules { bucket, reads_only: !entry.writes(), declared_only: declared_only.then(|| declared.clone()) };
-    let script = Script { text: text.source, name: text.name, keys, arguments };
+    let (flags, body) = shebang::split(&text.source)?;
+    if flags == Some(shebang::Flags { may_write: true }) && !entry.writes() {
+        return Err(Reply::err("Can not execute a script with write flag using *_ro command."));
+    }
+    let reads_only = !flags.map_or(entry.writes(), |flags| flags.may_write);
+    // A name that cannot be a key, such as an empty one, is only a string for the script.
+    let declared: Rc<[Option<Key>]> = keys.iter().map(|name| Key::new(bucket, name).ok()).collect();
+    let rules = Rules { bucket, reads_only, declared_only: declared_only.then(|| declared.clone()) };
+    let script = Script { text: body, name: text.name, keys, arguments };
     let run = Box::new(move |draft: &mut Draft<'_>| run(&script, &rules, draft));
-    let access = if entry.writes() { Access::Write } else { Access::Read };
+    let access = if reads_only { Access::Read } else { Access::Write };
     Ok(KeyCommand::new(declared, Action::Run { looks: Looks::Anything, access, run }))
 }
 
@@ -72,8 +79,11 @@ fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
     let (limits, seed) = (draft.script_limits, draft.random());
     let pending_max = draft.pending_bytes() + SCRIPT_MEMORY_BYTES_MAX;
     draft.begin_undo();
-    let mut call = |words: &[Bytes]| {
-        let reply = rules.call(draft, words)?;
+    let mut call = |request: Request<'_>| {
+        let reply = match request {
+            Request::Run(words) => rules.call(draft, words)?,
+            Request::IsAllowed(words) => rules.is_allowed(draft, words),
+        };
         if draft.pending_bytes() > pending_max { Err(Abort::Memory) } else { Ok(reply) }
     };
     let result = lua::run(script, seed, (limits.meter)(limits.time_ms), &mut call);

@@ -59,6 +59,22 @@ impl Rules {
         abort_if_unsupported(entry.name, reply)
     }
 
+    /// Answers `redis.acl_check_cmd`: whether the permissions of this run allow a command.
+    pub(super) fn is_allowed(&self, draft: &Draft<'_>, words: &[Bytes]) -> Reply {
+        let Some(entry) = table::find(&words[0]) else {
+            return Reply::err("Invalid command passed to redis.acl_check_cmd()");
+        };
+        let is_declared = |name: &Bytes| {
+            let key = Key::new(self.bucket, name).ok();
+            self.declared_only.as_ref().is_none_or(|declared| declared.contains(&key))
+        };
+        Reply::Boolean(match entry.name {
+            "publish" | "spublish" => draft.may_publish,
+            _ if self.reads_only && entry.writes() => false,
+            _ => !entry.takes(words.len()) || entry.keys_among(words).all(is_declared),
+        })
+    }
+
     fn run(&self, draft: &mut Draft<'_>, name: &str, command: &KeyCommand) -> Result<Reply, Abort> {
         if let Some(declared) = &self.declared_only
             && (command.may_use_any_key() || !command.keys.iter().all(|key| declared.contains(key)))

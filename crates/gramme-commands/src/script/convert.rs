@@ -2,31 +2,32 @@
 //!
 //! A Lua table can hold one large string many times, or contain itself. Its copy would then be far larger than the Lua heap.
 
-use super::watchdog::{self, Abort};
+use super::watchdog::{Abort, Steps};
 use bytes::Bytes;
 use gramme_core::limits::{REPLY_ELEMENT_BYTES, SCRIPT_MEMORY_BYTES_MAX};
-use gramme_wire::resp::Reply;
-use gramme_wire::resp::double_text;
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use gramme_wire::resp::{Reply, Version, double_text};
+use mlua::{IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
 /// One conversion. It counts what it copies out of Lua, and checks the clock as it goes.
 pub(super) struct Conversion<'l> {
     lua: &'l Lua,
-    elements: usize,
+    /// The protocol that the script has chosen with `redis.setresp`.
+    version: Version,
+    steps: Steps<'l>,
     bytes: usize,
 }
 
 impl<'l> Conversion<'l> {
-    pub(super) fn new(lua: &'l Lua) -> Conversion<'l> {
-        Conversion { lua, elements: 0, bytes: 0 }
+    pub(super) fn new(lua: &'l Lua, version: Version) -> Conversion<'l> {
+        Conversion { lua, version, steps: Steps::new(lua), bytes: 0 }
     }
 
     /// Returns the arguments of `redis.call` as the command gets them; `None` if one is neither a string nor a number.
     pub(super) fn arguments(&mut self, values: &MultiValue) -> mlua::Result<Option<Vec<Bytes>>> {
         let argument = |value: &Value| match value {
             Value::String(text) => self.copy(text).map(Some),
-            Value::Integer(number) => Ok(Some(number.to_string().into())),
-            Value::Number(number) => Ok(Some(number.to_string().into())),
+            Value::Integer(number) => Ok(Some(double_text(*number as f64).into())),
+            Value::Number(number) => Ok(Some(double_text(*number).into())),
             _ => Ok(None),
         };
         values.iter().map(argument).collect()
@@ -39,12 +40,40 @@ impl<'l> Conversion<'l> {
 
     /// Returns the reply of a command as scripts see it.
     pub(super) fn lua_value(&mut self, reply: Reply) -> mlua::Result<Value> {
-        let lua = self.lua;
-        let tagged = |field: &str, text: &str| lua.create_table_from([(field, text)]).map(Value::Table);
         match reply {
-            Reply::Ok => tagged("ok", "OK"),
-            Reply::Simple(text) => tagged("ok", text),
-            Reply::Error(text) => tagged("err", &text),
+            Reply::Ok => self.tagged("ok", "OK"),
+            Reply::Simple(text) => self.tagged("ok", text),
+            Reply::Status(text) => self.tagged("ok", text),
+            Reply::Error(text) => self.tagged("err", text),
+            Reply::Counted(_, reply) => self.lua_value(*reply),
+            reply if self.version == Version::Resp3 => self.resp3_value(reply),
+            reply => self.resp2_value(reply),
+        }
+    }
+
+    fn resp3_value(&mut self, reply: Reply) -> mlua::Result<Value> {
+        match reply {
+            Reply::Null | Reply::NoArray => Ok(Value::Nil),
+            Reply::Boolean(is_true) => Ok(Value::Boolean(is_true)),
+            Reply::Double(number) => self.tagged("double", number),
+            Reply::Verbatim(text) => self.tagged(
+                "verbatim_string",
+                self.lua.create_table_from([("string", &*text), ("format", "txt")])?,
+            ),
+            Reply::Pairs(pairs) => {
+                self.sequence(pairs.into_iter().map(|(one, other)| Reply::Array(vec![one, other])))
+            }
+            Reply::Map(pairs) | Reply::ByKey(pairs) => self.keyed("map", pairs.into_iter()),
+            Reply::Set(all) => {
+                self.keyed("set", all.into_iter().map(|member| (member, Reply::Boolean(true))))
+            }
+            other => self.resp2_value(other),
+        }
+    }
+
+    fn resp2_value(&mut self, reply: Reply) -> mlua::Result<Value> {
+        let lua = self.lua;
+        match reply {
             Reply::Null | Reply::NoArray => Ok(Value::Boolean(false)),
             Reply::Integer(number) => Ok(Value::Number(number as f64)),
             Reply::Boolean(is_true) => Ok(Value::Number(f64::from(is_true))),
@@ -62,11 +91,25 @@ impl<'l> Conversion<'l> {
         }
     }
 
+    /// Returns a table whose only field names a type.
+    fn tagged(&self, field: &str, value: impl IntoLua) -> mlua::Result<Value> {
+        self.lua.create_table_from([(field, value)]).map(Value::Table)
+    }
+
+    fn keyed(&mut self, field: &str, pairs: impl Iterator<Item = (Reply, Reply)>) -> mlua::Result<Value> {
+        let table = self.lua.create_table()?;
+        for (key, value) in pairs {
+            self.steps.count_value()?;
+            table.raw_set(self.lua_value(key)?, self.lua_value(value)?)?;
+        }
+        self.tagged(field, table)
+    }
+
     /// Fills a table one element at a time, since mlua can hold only 8,000 values outside of tables.
     fn sequence(&mut self, replies: impl Iterator<Item = Reply>) -> mlua::Result<Value> {
         let table = self.lua.create_table_with_capacity(replies.size_hint().0, 0)?;
         for (at, reply) in replies.enumerate() {
-            self.count_element()?;
+            self.steps.count_value()?;
             table.raw_seti(at + 1, self.lua_value(reply)?)?;
         }
         Ok(Value::Table(table))
@@ -74,9 +117,10 @@ impl<'l> Conversion<'l> {
 
     /// Returns what a script has returned as the reply for its client. Redis truncates numbers and ends arrays at the first nil.
     pub(super) fn reply(&mut self, value: Value, depth: usize) -> mlua::Result<Reply> {
-        self.count_element()?;
+        self.steps.count_value()?;
         self.count_bytes(REPLY_ELEMENT_BYTES)?;
         Ok(match value {
+            Value::Boolean(is_true) if self.version == Version::Resp3 => Reply::Boolean(is_true),
             Value::Boolean(true) => Reply::Integer(1),
             Value::Integer(number) => Reply::Integer(number),
             Value::Number(number) => Reply::Integer(number as i64),
@@ -148,11 +192,6 @@ impl<'l> Conversion<'l> {
         self.bytes += bytes;
         if self.bytes > SCRIPT_MEMORY_BYTES_MAX { Err(Abort::Memory.raise()) } else { Ok(()) }
     }
-
-    fn count_element(&mut self) -> mlua::Result<()> {
-        self.elements += 1;
-        if self.elements.is_multiple_of(ELEMENTS_PER_CHECK) { watchdog::check(self.lua) } else { Ok(()) }
-    }
 }
 
 fn unsupported(why: impl Into<String>) -> mlua::Error {
@@ -160,4 +199,3 @@ fn unsupported(why: impl Into<String>) -> mlua::Error {
 }
 
 const DEPTH_MAX: usize = 64;
-const ELEMENTS_PER_CHECK: usize = 64;

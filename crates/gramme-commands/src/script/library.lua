@@ -2,14 +2,14 @@
 -- Functions that are not replaced here take at most one quick pass over their arguments.
 
 local host = ...
-local abort, check = host.abort, host.check
+local abort, check, strings = host.abort, host.check, host.strings
 local error, select, tonumber, type = error, select, tonumber, type
-local find, format, lower, rep, reverse, upper = string.find, string.format, string.lower, string.rep, string.reverse, string.upper
+local format, lower, reverse, sub, upper = string.format, string.lower, string.reverse, string.sub, string.upper
 local concat, foreach, foreachi, insert, remove, sort = table.concat, table.foreach, table.foreachi, table.insert, table.remove, table.sort
-local ceil, floor = math.ceil, math.floor
+local ceil, floor, huge = math.ceil, math.floor, math.huge
 
--- For the fixed patterns of prelude.lua.
-host.find_pattern = find
+-- What each read-only table shows. See prelude.lua.
+local contents = host.contents
 
 -- Work on fewer bytes or elements than this is not worth a look at the clock.
 local SHORT = 256
@@ -18,42 +18,76 @@ local SHIFT_MAX = 2 ^ 20
 -- The distance between two smaller positions fits in 32 bits.
 local POSITION_MAX = 2 ^ 30
 
--- A pattern can take exponential time.
-for _, name in pairs({ "match", "gmatch", "gfind", "gsub" }) do
-  string[name] = function()
-    abort("Gramme does not support string." .. name .. ": use string.find with plain text, and string.sub")
+local function integer(name, place, value)
+  local number = tonumber(value)
+  if not number then
+    error("bad argument #" .. place .. " to '" .. name .. "' (number expected, got " .. type(value) .. ")")
   end
+  return number < 0 and ceil(number) or floor(number)
 end
 
-function string.dump()
-  abort("Gramme does not support string.dump")
+string.find, string.match, string.rep = strings.find, strings.match, strings.rep
+local next_match = strings.next_match
+
+function string.gmatch(...)
+  -- An error about an argument names the variable that was called.
+  local gmatch = strings.text_and_pattern
+  local text, pattern = gmatch(...)
+  local from = 0
+  local function advance(first, last, ...)
+    if first then
+      from = last < first and first or last
+      return ...
+    end
+  end
+  return function()
+    return advance(next_match(text, pattern, from, false))
+  end
+end
+string.gfind = string.gmatch
+
+-- string.gsub with a function. It runs in Lua, so that the errors of the function pass through unchanged.
+local function substitute(text, pattern, replacement_for, count_max)
+  local gsub = strings.text_and_pattern
+  text, pattern = gsub(text, pattern)
+  count_max = count_max == nil and huge or integer("gsub", 4, count_max)
+  if count_max > 1 and sub(pattern, 1, 1) == "^" then
+    count_max = 1
+  end
+  -- Pieces are joined as they come, since an element of a table takes more memory than a short string.
+  local chunks, pieces, copied, from, count = {}, {}, 0, 0, 0
+  local function replace(first, last, ...)
+    if not first then
+      return false
+    end
+    local value = replacement_for(...)
+    if value then
+      if type(value) ~= "string" and type(value) ~= "number" then
+        error("invalid replacement value (a " .. type(value) .. ")")
+      end
+      pieces[#pieces + 1], copied = sub(text, copied + 1, first - 1) .. value, last
+      if #pieces == SHORT then
+        chunks[#chunks + 1], pieces = concat(pieces), {}
+      end
+    end
+    from, count = last < first and first or last, count + 1
+    return true
+  end
+  while count < count_max and replace(next_match(text, pattern, from, true)) do
+  end
+  chunks[#chunks + 1] = concat(pieces) .. sub(text, copied + 1)
+  return concat(chunks), count
 end
 
-function string.find(text, part, from, plain)
-  local is_long = type(text) == "string" and type(part) == "string" and (#text + 1) * (#part + 1) > SHORT * SHORT
-  if is_long then
-    check()
+local gsub = strings.gsub
+function string.gsub(...)
+  local text, pattern, replacement, count_max = ...
+  if type(replacement) == "function" then
+    return substitute(text, pattern, replacement, count_max)
+  elseif type(replacement) == "table" then
+    return substitute(text, pattern, function(key) return replacement[key] end, count_max)
   end
-  if not plain and find(part, "[%^%$%*%+%?%.%(%[%%%-]") then
-    abort("Gramme's string.find looks for plain text only: pass true as the fourth argument")
-  end
-  local start = tonumber(from or 1)
-  if not is_long or not start then
-    return find(text, part, from or 1, true)
-  end
-  local at = host.search(text, part, start)
-  if at then
-    return at, at + #part - 1
-  end
-  return nil
-end
-
-function string.rep(text, times)
-  local count = tonumber(times)
-  if not count or type(text) ~= "string" and type(text) ~= "number" then
-    return rep(text, times) -- raises the usual error
-  end
-  return host.rep(text, text == "" and 0 or count)
+  return gsub(...)
 end
 
 local function check_if_long(text)
@@ -98,7 +132,7 @@ local function interruptible(callback)
 end
 
 function table.foreach(list, callback)
-  return foreach(list, interruptible(callback))
+  return foreach(contents[list] or list, interruptible(callback))
 end
 
 function table.foreachi(list, callback)
@@ -128,7 +162,9 @@ local function check_shift(name, list, position)
 end
 
 function table.insert(list, ...)
-  if select("#", ...) == 2 then
+  if contents[list] then
+    error("Attempt to modify a readonly table", 0)
+  elseif select("#", ...) == 2 then
     check_shift("insert", list, (...))
   end
   return insert(list, ...)
@@ -146,17 +182,9 @@ local unpack = unpack
 function _G.unpack(list, from, to)
   local first, last = tonumber(from) or 1, tonumber(to) or 0
   if not (first > -POSITION_MAX and first < POSITION_MAX and last > -POSITION_MAX and last < POSITION_MAX) then
-    error("too many results to unpack", 2)
+    error("too many results to unpack")
   end
   return unpack(list, from, to)
-end
-
-local function integer(name, place, value)
-  local number = tonumber(value)
-  if not number then
-    error("bad argument #" .. place .. " to '" .. name .. "' (number expected, got " .. type(value) .. ")", 3)
-  end
-  return number < 0 and ceil(number) or floor(number)
 end
 
 function math.random(from, to)
@@ -168,7 +196,7 @@ function math.random(from, to)
     low, high = high, integer("random", 2, to)
   end
   if high < low then
-    error("bad argument #" .. (to and 2 or 1) .. " to 'random' (interval is empty)", 2)
+    error("bad argument #" .. (to and 2 or 1) .. " to 'random' (interval is empty)")
   end
   return low + floor(host.random() * (high - low + 1))
 end

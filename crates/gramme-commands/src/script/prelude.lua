@@ -1,220 +1,192 @@
--- Compiles and runs scripts.
+-- The globals of scripts, and the functions that compile and run them.
 --
--- Each run has its own globals and library tables, so that no script can change what another one finds. They are lazy
--- copies: nearly empty tables that read through to shared ones, and are filled only if the script changes or inspects them.
+-- All scripts of a thread share the globals and the libraries, which are read-only as in Redis. Lua has no read-only tables, so scripts
+-- get empty proxies, and the functions that bypass metatables are replaced.
+--
+-- An error that begins with "gramme:" comes from one of these files. It gets the position of the script before anybody sees it.
 
 local host = ...
-local abort, check_time = host.abort, host.check_time
-local error, getmetatable, load, loadstring, pairs, pcall, xpcall = error, getmetatable, load, loadstring, pairs, pcall, xpcall
-local next, rawget, rawset, select, setfenv, setmetatable = next, rawget, rawset, select, setfenv, setmetatable
-local find, foreach, sub, tostring, type = host.find_pattern, table.foreach, string.sub, tostring, type
+local abort, check, check_time, script_line = host.abort, host.check, host.check_time, host.script_line
+local collectgarbage, error, load, loadstring, pcall, xpcall = collectgarbage, error, load, loadstring, pcall, xpcall
+local getmetatable, next, pairs, rawget, rawset, setmetatable = getmetatable, next, pairs, rawget, rawset, setmetatable
+local concat, match, setfenv, sub, tostring, type = table.concat, string.match, setfenv, string.sub, tostring, type
+local create, resume = coroutine.create, coroutine.resume
 
--- The globals that scripts have in Redis or Valkey, and not here.
-local missing = {}
+local globals = {}
 for _, name in pairs({
-  "bit", "cjson", "cmsgpack", "collectgarbage", "coroutine", "gcinfo", "getfenv", "load", "loadstring", "os", "server",
-  "setfenv", "struct",
+  "assert", "error", "gcinfo", "ipairs", "rawequal", "select", "tonumber", "tostring", "type", "unpack", "_VERSION",
 }) do
-  missing[name] = true
+  globals[name] = _G[name]
 end
 
--- Raises an abort again, so that no script catches it. The errors of host functions are userdata.
-local function pass_abort_on(failure)
+-- Read-only tables
+
+-- What each proxy shows. Scripts never get hold of these tables.
+local contents = host.contents
+local READ_ONLY = "Attempt to modify a readonly table"
+
+local function refuse_change()
+  error(READ_ONLY)
+end
+
+local function read_only(shown)
+  local proxy = setmetatable({}, { __index = shown, __newindex = refuse_change })
+  contents[proxy] = shown
+  return proxy
+end
+
+function globals.next(value, key)
+  return next(contents[value] or value, key)
+end
+
+function globals.pairs(value)
+  if contents[value] then
+    return globals.next, value, nil
+  end
+  return pairs(value)
+end
+
+function globals.rawget(value, ...)
+  return rawget(contents[value] or value, ...)
+end
+
+function globals.rawset(value, ...)
+  if contents[value] then
+    error(READ_ONLY, 0)
+  end
+  return rawset(value, ...)
+end
+
+function globals.setmetatable(value, ...)
+  if contents[value] then
+    error(READ_ONLY, 0)
+  end
+  return setmetatable(value, ...)
+end
+
+local redis = host.redis
+for name, library in pairs({
+  _G = globals, bit = host.bit, cjson = host.cjson, cmsgpack = host.cmsgpack, coroutine = coroutine, math = math,
+  redis = redis, string = string, struct = host.struct, table = table,
+}) do
+  globals[name] = read_only(library)
+end
+
+-- The globals that scripts have in other releases of Redis or Valkey.
+local missing = { getfenv = true, os = true, server = true, setfenv = true }
+
+local guard = {}
+function guard.__index(_, name)
+  if missing[name] then
+    abort("Gramme does not support " .. name .. " in scripts")
+  end
+  error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'")
+end
+setmetatable(globals, guard)
+
+local string_metatable, globals_metatable = read_only({ __index = globals.string }), read_only(guard)
+function globals.getmetatable(value)
+  if type(value) == "string" then
+    return string_metatable
+  elseif contents[value] then
+    return value == globals._G and globals_metatable or nil
+  end
+  return getmetatable(value)
+end
+
+-- Errors
+
+-- Returns a caught error as the script sees it. Raises an abort again, so that no script catches it.
+local function error_value(failure, line)
   if type(failure) == "userdata" then
-    error(failure, 0)
+    failure = host.error_value(failure)
+  end
+  if type(failure) ~= "string" then
+    return failure
   elseif failure == "not enough memory" then
     host.out_of_memory()
-  elseif type(failure) == "string" and sub(failure, -14) == "stack overflow" then
+  elseif sub(failure, -14) == "stack overflow" then
     host.note_stack_overflow()
   end
+  local message = match(failure, "^gramme:%d+:(.*)")
+  return message and "user_script:" .. (line or script_line()) .. ":" .. message or failure
 end
 
--- Filters the results of pcall. Of an error reply the script gets the text.
-local function caught(is_done, answer, ...)
+-- Filters the results of pcall or coroutine.resume.
+local function caught(is_done, ...)
   if is_done then
-    return is_done, answer, ...
+    return is_done, ...
   end
-  pass_abort_on(answer)
-  return false, type(answer) == "table" and rawget(answer, "err") or answer
+  return false, (error_value((...)))
 end
 
-local basics = {}
-for _, name in pairs({
-  "assert", "error", "ipairs", "rawequal", "select", "tonumber", "tostring", "type", "unpack", "_VERSION",
-}) do
-  basics[name] = _G[name]
+-- The same, but of an error reply the script gets the text.
+local function caught_as_text(is_done, ...)
+  if is_done then
+    return is_done, ...
+  end
+  local failure = error_value((...))
+  local text = type(failure) == "table" and rawget(failure, "err")
+  return false, (type(text) == "string" or type(text) == "number") and text or failure
 end
-basics.pcall = function(...)
-  return caught(pcall(...))
+
+function globals.pcall(...)
+  return caught_as_text(pcall(...))
 end
+
 -- Lua's own xpcall would run `handle` without the watchdog, if the watchdog had raised the error.
 local function handled(handle, is_done, ...)
   if is_done then
     return is_done, ...
   end
-  return is_done, handle((...))
+  return is_done, (handle((...)))
 end
-basics.xpcall = function(run, handle)
+
+function globals.xpcall(run, handle)
   return handled(handle, caught(pcall(run)))
 end
 
-local guard = {
-  __index = function(_, name)
-    if missing[name] then
-      abort("Gramme does not support " .. name .. " in scripts")
-    end
-    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
-  end,
-  __newindex = function()
-    error("Attempt to modify a readonly table", 2)
-  end,
-}
+-- Coroutines
 
--- The metatables of lazy copies. Scripts never get hold of one, since it leads to the shared table.
-local is_lazy = {}
+-- Lua makes these strings for a coroutine outside of any protected call, and would end the process if it lacked the memory. As long as
+-- they exist, that takes none.
+host.coroutine_errors = { "C stack overflow", "error in error handling" }
 
--- Turns a lazy copy into a real one. Leaves any other value as it is.
-local function fill(value)
-  local metatable = getmetatable(value)
-  if is_lazy[metatable] then
-    local shared = metatable.__index
-    setmetatable(value, getmetatable(shared))
-    for name, field in next, shared do
-      rawset(value, name, field)
-    end
+-- Each coroutine counts its instructions from 0, so many short ones would never meet the watchdog.
+function coroutine.resume(...)
+  check()
+  return caught(resume(...))
+end
+
+local function raise_unless_done(is_done, ...)
+  if not is_done then
+    error((...))
   end
+  return ...
 end
 
-local function lazy_copy_of(shared)
-  local metatable = { __index = shared }
-  function metatable.__newindex(copy, name, value)
-    fill(copy)
-    if shared == basics and rawget(copy, name) == nil then
-      error("Attempt to modify a readonly table", 2)
-    end
-    copy[name] = value
-  end
-  is_lazy[metatable] = true
-  return metatable
-end
-
--- Prepares the first argument of a function that bypasses metatables.
-local function fill_argument(name, value)
-  if type(value) ~= "table" then
-    error("bad argument #1 to '" .. name .. "' (table expected, got " .. type(value) .. ")", 3)
-  end
-  fill(value)
-end
-
-function basics.pairs(value)
-  fill_argument("pairs", value)
-  return next, value, nil
-end
-
-function basics.next(value, key)
-  fill_argument("next", value)
-  return next(value, key)
-end
-
-function basics.rawget(value, ...)
-  fill_argument("rawget", value)
-  return rawget(value, ...)
-end
-
-function basics.rawset(value, ...)
-  fill_argument("rawset", value)
-  return rawset(value, ...)
-end
-
-function basics.setmetatable(value, ...)
-  fill_argument("setmetatable", value)
-  return setmetatable(value, ...)
-end
-
-function table.foreach(value, callback)
-  fill_argument("foreach", value)
-  return foreach(value, callback)
-end
-
--- All scripts share the metatables of strings and of the globals.
-basics.getmetatable = function(value)
-  fill(value)
-  local metatable = getmetatable(value)
-  if metatable == guard or type(value) == "string" then
-    abort("Gramme does not support getmetatable of strings and of _G")
-  end
-  return metatable
-end
-
--- Returns the line at which the script stands.
-local function line()
-  for level = 3, 10 do -- counted from pcall
-    local _, where = pcall(error, "", level)
-    local _, _, number = find(where, "^user_script:(%d+):")
-    if number then
-      return number
-    end
-  end
-  return "1"
-end
-
--- Gives the script's position to an error that Lua has attributed to one of our wrappers.
-local function locate(failure)
-  local last = type(failure) == "string" and select(2, find(failure, "^gramme:%d+:"))
-  return last and "user_script:" .. line() .. ":" .. sub(failure, last + 1) or failure
-end
-
-local function ignore() end
-
-local redis = {
-  error_reply = function(text)
-    if type(text) ~= "string" then
-      error("wrong number or type of arguments", 2)
-    end
-    return { err = find(text, "^%-") and sub(text, 2) or text }
-  end,
-  status_reply = function(text) return { ok = text } end,
-  sha1hex = function(...)
-    if select("#", ...) ~= 1 then
-      error("wrong number of arguments", 2)
-    end
-    return host.sha1hex((type(...) == "string" or type(...) == "number") and ... or "")
-  end,
-  setresp = function(version)
-    if tonumber(version) == 3 then
-      abort("Gramme does not support redis.setresp(3)")
-    elseif tonumber(version) ~= 2 then
-      error("RESP version must be 2 or 3.", 2)
-    end
-  end,
-  acl_check_cmd = function() abort("Gramme does not support redis.acl_check_cmd") end,
-  log = ignore,
-  debug = ignore,
-  set_repl = ignore,
-  replicate_commands = function() return true end,
-  breakpoint = function() return false end,
-  REDIS_VERSION = host.version, REDIS_VERSION_NUM = host.version_number,
-  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
-  REPL_ALL = 3, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_NONE = 0,
-}
-
-local function raising(call)
+function coroutine.wrap(...)
+  local thread = create(...)
   return function(...)
-    local answer = call(...)
-    if type(answer) == "table" and answer.err then
-      answer.line = line()
-      error(answer, 0)
-    end
-    return answer
+    return raise_unless_done(coroutine.resume(thread, ...))
   end
 end
+
+-- The collector
+
+-- The settings of the collector would outlast the script, so they stay as they are.
+local ignored_options = { stop = 0, restart = 0, setpause = 200, setstepmul = 200 }
+
+function globals.collectgarbage(option)
+  check()
+  return ignored_options[option] or collectgarbage(option)
+end
+
+-- The compiler
 
 -- Compiling can take quadratic time, so the compiler gets a long text in pieces, with a look at the clock before each.
 local PIECE = host.compile_piece_bytes
-local function load_text(text)
-  if #text <= PIECE then
-    return loadstring(text, "@user_script")
-  end
+local function load_in_pieces(text, name)
   local done = 0
   return load(function()
     if done < #text then
@@ -222,50 +194,85 @@ local function load_text(text)
     end
     done = done + PIECE
     return sub(text, done - PIECE + 1, done)
-  end, "@user_script")
+  end, name)
+end
+
+-- Returns a function that has the globals of scripts, or nil and a message.
+local function load_text(text, name)
+  -- Lua would run compiled code without verifying it. After a space, it is a syntax error.
+  if sub(text, 1, 1) == "\27" then
+    text = " " .. text
+  end
+  local chunk, why = (#text > PIECE and load_in_pieces or loadstring)(text, name)
+  if not chunk then
+    return nil, (error_value(why))
+  end
+  return setfenv(chunk, globals._G)
+end
+
+function globals.loadstring(text, name)
+  check()
+  if type(text) ~= "string" and type(text) ~= "number" then
+    error("bad argument #1 to 'loadstring' (string expected, got " .. type(text) .. ")")
+  end
+  return load_text(tostring(text), name or text)
+end
+
+-- The reader finishes before the compiler starts, which is not safe against Lua code that runs meanwhile.
+local function read_all(reader)
+  local pieces = {}
+  for piece in reader do
+    if piece == "" then
+      break
+    elseif type(piece) ~= "string" and type(piece) ~= "number" then
+      error("reader function must return a string")
+    end
+    pieces[#pieces + 1] = piece
+  end
+  return concat(pieces)
+end
+
+function globals.load(reader, name)
+  if type(reader) ~= "function" then
+    error("bad argument #1 to 'load' (function expected, got " .. type(reader) .. ")")
+  end
+  local is_read, text = caught(pcall(read_all, reader))
+  if not is_read then
+    return nil, text
+  end
+  return load_text(text, name or "=(load)")
 end
 
 -- Returns the function of a script, or an error reply.
 local function compile(text)
-  local script, why = load_text(text)
-  if not script then
-    pass_abort_on(why)
-    return { err = "ERR Error compiling script (new function): " .. why }
-  end
-  return script
+  local script, why = load_text(text, "@user_script")
+  return script or { err = "ERR Error compiling script (new function): " .. why }
 end
 
-local lazy_globals = lazy_copy_of(setmetatable(basics, guard))
-local lazy_string, lazy_table = lazy_copy_of(string), lazy_copy_of(table)
-local lazy_math, lazy_redis = lazy_copy_of(math), lazy_copy_of(redis)
--- The environment of a script between its runs, so that it keeps no data of the last one alive.
-local no_globals = {}
+-- Running a script
 
-local function run(script, name, keys, arguments, call)
-  local globals = {
-    string = setmetatable({}, lazy_string),
-    table = setmetatable({}, lazy_table),
-    math = setmetatable({}, lazy_math),
-    redis = setmetatable({ call = raising(call), pcall = call }, lazy_redis),
-    KEYS = keys,
-    ARGV = arguments,
-  }
-  globals._G = globals
-  setfenv(script, setmetatable(globals, lazy_globals))
-  local is_done, answer = xpcall(script, locate)
-  setfenv(script, no_globals)
+local error_line
+local function note_line(failure)
+  error_line = script_line()
+  return failure
+end
+
+local function error_reply(failure, name)
+  local message = type(failure) ~= "table" and "ERR " .. tostring(failure) or rawget(failure, "err")
+  if type(message) ~= "string" and type(message) ~= "number" then
+    message = "ERR unknown error"
+  end
+  return { err = message .. " script: " .. name .. ", on @user_script:" .. error_line .. "." }
+end
+
+local function run(script, name, keys, arguments, raising_call, returning_call)
+  globals.KEYS, globals.ARGV, redis.call, redis.pcall, error_line = keys, arguments, raising_call, returning_call, 1
+  local is_done, answer = xpcall(script, note_line)
+  globals.KEYS, globals.ARGV, redis.call, redis.pcall = false, false, false, false
   if is_done then
     return answer
   end
-  pass_abort_on(answer)
-  local message, at
-  if type(answer) == "table" then
-    message, at = rawget(answer, "err") or "ERR the script ended with an error that is no text", rawget(answer, "line")
-  else
-    message = "ERR " .. tostring(answer)
-    at = select(3, find(message, "user_script:(%d+):"))
-  end
-  return { err = tostring(message) .. " script: " .. name .. ", on @user_script:" .. (at or "1") .. "." }
+  return error_reply(error_value(answer, error_line), name)
 end
 
 return compile, run

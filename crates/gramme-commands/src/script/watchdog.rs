@@ -6,7 +6,7 @@
 
 use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_wire::resp::Reply;
-use mlua::{HookTriggers, Lua, VmState};
+use mlua::{HookTriggers, Lua, LuaString, VmState};
 use std::cell::{Cell, RefCell};
 
 /// Says whether a script's time is up. The server measures processor time, and the simulator counts the calls.
@@ -53,6 +53,16 @@ impl Abort {
                 "NOPERM a user with rights on some keys must name those of a script in KEYS, so it was ended and changed nothing".into(),
             ),
             Abort::Unsupported(why) => Reply::err(format_args!("the script was ended and changed nothing: {why}")),
+        }
+    }
+
+    /// Returns the abort for an error of mlua that is not the script's to catch.
+    pub(super) fn caused_by(error: &mlua::Error) -> Abort {
+        match error {
+            mlua::Error::MemoryError(_) => Abort::Memory,
+            mlua::Error::StackError => Abort::Unsupported("a call may have about 7,950 arguments".into()),
+            mlua::Error::CallbackError { cause, .. } => Abort::caused_by(cause),
+            other => Abort::Unsupported(other.to_string().lines().next().unwrap_or_default().to_owned()),
         }
     }
 
@@ -107,7 +117,67 @@ pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
 
 pub(super) fn check_time() -> mlua::Result<()> {
     let is_up = TIMER.with_borrow_mut(|timer| timer.as_mut().is_some_and(|is_up| is_up()));
-    if is_up { Err(Abort::Time.raise()) } else { Ok(()) }
+    // An earlier abort stands. It is raised again in case a full stack has replaced its error.
+    if is_up || ABORT.with_borrow(Option::is_some) { Err(Abort::Time.raise()) } else { Ok(()) }
+}
+
+/// Counts the work of a loop outside of Lua, and checks the time as it goes. A step takes a few nanoseconds.
+pub(super) struct Steps<'l> {
+    lua: &'l Lua,
+    unchecked: usize,
+}
+
+impl<'l> Steps<'l> {
+    pub(super) fn new(lua: &'l Lua) -> Steps<'l> {
+        Steps { lua, unchecked: 0 }
+    }
+
+    pub(super) fn count(&mut self, steps: usize) -> mlua::Result<()> {
+        self.unchecked += steps;
+        while self.unchecked >= STEPS_PER_CHECK {
+            self.unchecked -= STEPS_PER_CHECK;
+            check(self.lua)?;
+        }
+        Ok(())
+    }
+
+    /// Counts a value that goes into Lua or comes out of it.
+    pub(super) fn count_value(&mut self) -> mlua::Result<()> {
+        self.count(STEPS_PER_VALUE)
+    }
+
+    /// Counts bytes that are copied or compared.
+    pub(super) fn count_bytes(&mut self, bytes: usize) -> mlua::Result<()> {
+        self.count(1 + bytes / BYTES_PER_STEP)
+    }
+}
+
+/// A string that is being built outside of the Lua heap, within the script's limits of time and memory.
+pub(super) struct Output<'l> {
+    bytes: Vec<u8>,
+    pub(super) steps: Steps<'l>,
+}
+
+impl<'l> Output<'l> {
+    pub(super) fn new(lua: &'l Lua) -> Output<'l> {
+        Output { bytes: Vec::with_capacity(128), steps: Steps::new(lua) }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> mlua::Result<()> {
+        if self.bytes.len() + bytes.len() > SCRIPT_MEMORY_BYTES_MAX {
+            return Err(Abort::Memory.raise());
+        }
+        self.bytes.extend_from_slice(bytes);
+        self.steps.count_bytes(bytes.len())
+    }
+
+    pub(super) fn into_string(self) -> mlua::Result<LuaString> {
+        self.steps.lua.create_string(&self.bytes)
+    }
 }
 
 fn check_every(lua: &Lua, instructions: u32) -> mlua::Result<()> {
@@ -116,6 +186,9 @@ fn check_every(lua: &Lua, instructions: u32) -> mlua::Result<()> {
 }
 
 const CHECKS_PER_MS: u64 = 100;
+const STEPS_PER_CHECK: usize = 2048;
+const STEPS_PER_VALUE: usize = 32;
+const BYTES_PER_STEP: usize = 32;
 /// The instructions between two checks.
 const INSTRUCTIONS: u32 = 100;
 /// One instruction that joins, compares or parses long strings takes milliseconds. So a script that may have such strings is checked

@@ -44,11 +44,10 @@ fn scripts_run_as_one_command() {
         ("redis.call('set', 'late', 1) while true do pcall(error) end", "took more than 200 ms"),
         ("while true do xpcall(error, function() while true do end end) end", "took more than 200 ms"),
         ("local s = 'x' while true do s = s .. s end", "changed nothing"),
-        ("return string.find(string.rep('a', 30), string.rep('a?', 30) .. 'b')", "plain text only"),
         ("return redis.call('incr', 'text')", "value is not an integer"),
-        ("return redis.call('pfadd', 'l', 1)", "does not support this command"),
+        ("return redis.call('geoadd', 'l', 1, 1, 'a')", "does not support this command"),
         ("return nothing.at.all", "nonexistent global variable 'nothing'"),
-        ("\x1bLua", "send the text of the script"),
+        ("\x1bLua", "Error compiling script"),
     ] {
         eval("return redis.call('set', 'text', 'x')", &["0"]);
         let refused = eval(script, &["0"]);
@@ -67,7 +66,7 @@ fn scripts_run_as_one_command() {
     assert!(say(&mut redis, &["EVAL_RO", "return redis.call('del', 'ann')", "0"]).contains("read-only"));
 }
 
-/// Laravel's queue pops a job and then decodes it with cjson.
+/// A job that was popped before the failure would be lost.
 #[test]
 fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
     let cluster = Cluster::start(&ONE);
@@ -75,11 +74,10 @@ fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
     assert_eq!(say(&mut redis, &["RPUSH", "jobs", "a", "b"]), ":2");
     let after_pop = |rest: &str| format!("local job = redis.call('lpop', KEYS[1]) {rest}");
     for (rest, name) in [
-        ("return cjson.decode(job)", "cjson"),
-        ("return pcall(string.match, job, '.')", "string.match"),
-        ("return redis.pcall('spublish', 'done', job)", "SPUBLISH"),
-        ("return pcall(redis.call, 'pfadd', 'seen', job)", "PFADD"),
-        ("return redis.pcall('xinfo', 'groups', 'stream')", "XINFO GROUPS"),
+        ("return pcall(function() return os.clock() end)", "support os"),
+        ("return redis.pcall('flushdb')", "FLUSHDB"),
+        ("return pcall(redis.call, 'dump', job)", "DUMP"),
+        ("return redis.pcall('object', 'freq', job)", "OBJECT FREQ"),
         ("return redis.pcall('copy', 'a', 'b', 'db', 1)", "option DB"),
         ("return redis.pcall('set', string.rep('k', 2000), job)", "1024"),
         ("return redis.pcall('set', 'k', job, 'ex', 1e12)", "2,200 years"),

@@ -1,4 +1,5 @@
 use super::*;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -20,31 +21,24 @@ fn text(text: &'static str) -> Reply {
 }
 
 /// Returns a statement by itself, and in each way in which a script could catch its error.
-fn caught(statement: &str) -> [String; 4] {
+fn caught(statement: &str) -> [String; 7] {
     [
         statement.to_owned(),
         format!("pcall(function() {statement} end)"),
         format!("xpcall(function() {statement} end, function() return 1 end)"),
         format!("pcall(pcall, table.sort, {{1, 2}}, function() {statement} end)"),
+        format!("coroutine.resume(coroutine.create(function() {statement} end))"),
+        format!("pcall(coroutine.wrap(function() {statement} end))"),
+        format!("load(function() {statement} end)"),
     ]
 }
 
 #[test]
 fn a_missing_feature_aborts_a_script_and_is_named() {
     for (statement, name) in [
-        ("cjson.decode('1')", "cjson"),
-        ("cmsgpack.pack(1)", "cmsgpack"),
-        ("struct.pack('b', 1)", "struct"),
-        ("bit.band(1, 1)", "bit"),
-        ("loadstring('')", "loadstring"),
-        ("coroutine.create(type)", "coroutine"),
         ("getfenv()", "getfenv"),
-        ("string.match('a', 'a')", "string.match"),
-        ("local s = ('a'):gsub('a', 'b')", "string.gsub"),
-        ("string.find('a', '%a')", "string.find"),
-        ("getmetatable('')", "getmetatable"),
-        ("redis.setresp(3)", "redis.setresp(3)"),
-        ("redis.acl_check_cmd('get')", "redis.acl_check_cmd"),
+        ("os.clock()", "os"),
+        ("local t = {} for i = 1, 7990 do t[i] = 'e' .. i end redis.call(unpack(t))", "7,950 arguments"),
     ] {
         for script in caught(statement) {
             let result = eval(&script);
@@ -54,7 +48,6 @@ fn a_missing_feature_aborts_a_script_and_is_named() {
             );
         }
     }
-    assert!(matches!(eval("#!lua\nreturn 1"), Err(Abort::Unsupported(_))));
     assert!(matches!(eval("return {big_number = '1'}"), Err(Abort::Unsupported(_))));
 }
 
@@ -68,6 +61,8 @@ fn an_error_that_redis_has_too_can_be_caught() {
         "unpack({}, -2^31, 2^31 - 1)",
         "math.random(2, 1)",
         "table.concat({{}})",
+        "cjson.decode('{')",
+        "string.match('a', '[')",
         "local function f() return 1 + f() end f()",
     ] {
         let [plain, others @ ..] = caught(statement);
@@ -97,6 +92,17 @@ fn running_out_of_memory_aborts_a_script() {
     ] {
         caught(&statement).iter().for_each(|script| assert_eq!(eval(script), Err(Abort::Memory), "{script}"));
     }
+    for script in [
+        format!("{many} cjson.encode(t)"),
+        format!("{many} cmsgpack.pack(t)"),
+        format!("{many} struct.pack(string.rep('s', 5000), unpack(t))"),
+        format!("{many} s:gsub('.', s)"),
+        format!("{many} s:gsub('.', {{x = s}})"),
+        "cmsgpack.unpack('\\221\\255\\255\\255\\255' .. string.rep('\\144', 1e6))".to_owned(),
+        "string.match('', string.rep('a-', 1e6))".to_owned(),
+    ] {
+        assert_eq!(eval(&format!("pcall(function() {script} end)")), Err(Abort::Memory), "{script}");
+    }
     assert_eq!(eval(&format!("{many} return t")), Err(Abort::Memory));
     assert_eq!(eval(&format!("{many} return {{map = t}}")), Err(Abort::Memory));
     let large = Reply::Array(vec![Reply::Value(vec![b'x'; 1 << 20].into()); 2]);
@@ -116,6 +122,16 @@ fn no_library_function_escapes_the_time_limit() {
         "local s = string.rep('a', 1e6) while true do redis.sha1hex(s) end",
         "local s, t = string.rep('a', 1e6), {} for i = 1, 1e5 do t[i] = s end table.foreachi(t, function() end) table.sort(t)",
         "local t = {} while true do table.insert(t, 1, 0) end",
+        "string.rep('a', 60):match(string.rep('a?', 60) .. 'b')",
+        "string.rep('a', 1e5):find('.-.-.-b')",
+        "string.rep('(', 1e6):gsub('%b()', '')",
+        "for _ in string.rep('a', 1e6):gmatch('[' .. string.rep('b', 1e6) .. ']') do end",
+        "local t = {} for i = 1, 60 do t = {t, t} end cjson.encode(t)",
+        "local t = {} for i = 1, 16 do t = {t, t, t, t, t, t, t, t} end cmsgpack.pack(t)",
+        "local s = string.rep(' ', 1e6) while true do struct.size(s) end",
+        "local function f(n) for i = 1, n > 0 and 2 or 0 do coroutine.wrap(f)(n - 1) end end f(60)",
+        "while true do collectgarbage() end",
+        "local s = string.rep('x = 1 ', 1e5) while true do loadstring(s) end",
     ] {
         caught(statement).iter().for_each(|script| assert_eq!(timed(script), Err(Abort::Time), "{script}"));
     }
@@ -173,7 +189,7 @@ fn a_script_takes_more_elements_than_fit_on_the_lua_stack() {
 
 /// Describes all that a script can reach.
 const SURVEY: &str = "
-    local found = {('x'):upper(), tostring(getmetatable(math)), type(string.len), type(redis.call), #table, #KEYS}
+    local found = {('x'):upper(), tostring(getmetatable(math)), type(string.len), type(redis.call), #table, #KEYS, cjson.encode({{}})}
     for name, value in pairs(_G) do
         found[#found + 1] = name .. type(value)
         for field, inner in pairs(type(value) == 'table' and value or {}) do
@@ -184,29 +200,58 @@ const SURVEY: &str = "
     return table.concat(found, ' ')";
 
 #[test]
-fn a_script_sees_its_own_changes_of_the_libraries_and_leaves_none_behind() {
+fn a_script_leaves_nothing_behind_for_the_next() {
     let before = eval(SURVEY);
     let has_all = |all: &str| ["math.floorfunction", "pairsfunction"].iter().all(|name| all.contains(name));
     assert!(matches!(&before, Ok(Reply::Value(all)) if has_all(&String::from_utf8_lossy(all))), "{before:?}");
-    for script in [
-        "string.secret = 1 return string.secret == 1 and string.len('ab') == 2",
-        "string.upper = nil return string.upper == nil",
-        "rawset(string, 'len', nil) return string.len == nil",
-        "redis.call = 1 redis.secret = 2 return redis.call == 1 and redis.LOG_WARNING == 3",
-        "table.insert(table, 'secret') table.insert(KEYS, 'secret') return table[1] == 'secret'",
-        "setmetatable(math, {__index = {secret = 1}}) return math.secret + math.floor(1.5) == 2",
-        "rawset(_G, 'secret', 1) return secret == 1",
-        "setmetatable(_G, nil) secret = 1 return type(secret) == 'number'",
-        "unpack = unpack or table.unpack tostring = 1 return tostring == 1",
-        "return getmetatable(string) == nil and rawget(math, 'floor') ~= nil and next(table) ~= nil",
-        "return table.foreach(math, function(name) return name == 'floor' or nil end)",
+    for statement in [
+        "string.secret = 1",
+        "string.upper = nil",
+        "rawset(string, 'len', nil)",
+        "redis.call = 1",
+        "table.insert(table, 'secret')",
+        "table.insert(KEYS, 'secret')",
+        "setmetatable(math, {__index = {secret = 1}})",
+        "rawset(_G, 'secret', 1)",
+        "select(2, pairs(math)).floor = nil",
+        "getmetatable('').__index.upper = nil",
+        "getmetatable(_G).__index.secret = 1",
+        "for _, library in next, _G do pcall(rawset, library, 'secret', 1) end",
+        "table.foreach(_G, function(_, library) pcall(rawset, library, 'secret', 1) end)",
+        "loadstring('string.upper = nil')()",
+        "cjson.encode_max_depth(1)",
+        "redis.setresp(3)",
     ] {
         // The second run finds the function compiled.
         for _ in 0..2 {
-            assert_eq!(eval(script), Ok(Reply::Integer(1)), "{script}");
-            assert_eq!(eval(SURVEY), before, "after {script}");
+            assert_eq!(eval(&format!("pcall(function() {statement} end)")), Ok(Reply::Null), "{statement}");
+            assert_eq!(eval(SURVEY), before, "after {statement}");
+            assert_eq!(eval("return false"), Ok(Reply::Null), "after {statement}");
         }
     }
+}
+
+/// Threads have 2 MiB of stack, and a release build needs less than this one.
+#[test]
+fn no_nesting_overflows_the_stack_of_the_thread() {
+    let deep = "local t = {} for i = 1, 1e5 do t = {t} end";
+    let scripts = [
+        "cjson.decode_max_depth(1e9) cjson.decode(string.rep('[', 1e5))".to_owned(),
+        "cjson.decode_max_depth(1e9) cjson.decode(string.rep('{\"a\":', 1e5))".to_owned(),
+        format!("{deep} cjson.encode_max_depth(1e9) cjson.encode(t)"),
+        "cmsgpack.unpack(string.rep('\\145', 1e5))".to_owned(),
+        "local function f() string.gsub('a', 'a', f) end f()".to_owned(),
+        "local function f() coroutine.wrap(f)() end f()".to_owned(),
+        "local function f() table.sort({1, 2}, f) end f()".to_owned(),
+        "error(select(2, loadstring('return ' .. string.rep('{', 1e5))))".to_owned(),
+    ];
+    let run_all = move || {
+        for script in scripts {
+            assert!(matches!(eval(&script), Ok(Reply::Error(_))), "{script}: {:?}", eval(&script));
+        }
+        assert_eq!(eval(&format!("{deep} return #cmsgpack.pack(t)")), Ok(Reply::Integer(17)));
+    };
+    std::thread::Builder::new().stack_size(1 << 20).spawn(run_all).unwrap().join().unwrap();
 }
 
 #[test]
@@ -222,7 +267,6 @@ fn mistakes_with_globals_and_tables_name_their_line() {
         let expected = format!("ERR user_script:2: {message} script: ");
         assert!(matches!(&result, Ok(Reply::Error(why)) if why.starts_with(&expected)), "{result:?}");
     }
-    assert!(matches!(eval("getmetatable(_G)"), Err(Abort::Unsupported(_))));
 }
 
 #[test]
@@ -281,6 +325,7 @@ fn results_and_timer_checks_do_not_depend_on_earlier_scripts() {
         "local s = string.rep('x', 2e6) for i = 1, 1000 do end return #s".to_owned(),
         "local n = 0 local function f() n = n + 1 return 1 + f() end pcall(f) return n".to_owned(),
         "while true do end".to_owned(),
+        "coroutine.wrap(function() for i = 1, 999 do cjson.decode(cjson.encode({i})) end end)()".to_owned(),
     ];
     let in_new_state = |script: &String| {
         IDLE.set(None);
@@ -312,12 +357,15 @@ fn a_script_with_long_strings_is_checked_more_often() {
 fn cost_of_a_run() {
     let unlock =
         "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
+    let options = r"\131\168attempts\3\165delay\205\3\232\167backoff\129\164type\165fixed";
     let helpers =
         "do local function f(a, b) if a > b then return {a, b} end return a .. b end end\n".repeat(200);
     for (what, source) in [
         ("return 1", "return 1".to_owned()),
         ("unlock", unlock.to_owned()),
         ("unlock after 16 KB of functions", helpers + unlock),
+        ("MessagePack to JSON", format!("return cjson.encode(cmsgpack.unpack('{options}'))")),
+        ("a pattern", "return string.match('bull:mail:12345', '.*:(.*)')".to_owned()),
         ("10,000 additions", "local n = 0 for i = 1, 1e4 do n = n + i end return n".to_owned()),
     ] {
         let (name, keys, arguments) = (sha1(source.as_bytes()), vec!["lock".into()], vec!["token".into()]);

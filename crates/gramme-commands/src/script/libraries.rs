@@ -1,0 +1,32 @@
+//! The libraries that Redis gives to scripts, and Lua's patterns.
+//!
+//! Redis has them in C, where no time limit can interrupt them. Here each loop counts its steps, each buffer has a limit, and nothing
+//! recurses as deeply as its input is nested. Results and error messages are those of Redis 7.2.
+
+mod bit;
+mod json;
+mod msgpack;
+mod pattern;
+mod strings;
+mod structs;
+
+pub(super) use json::reset_settings;
+use mlua::{Lua, Table};
+
+/// Adds the libraries to the table that the Lua files get.
+pub(super) fn add_to(lua: &Lua, host: &Table) -> mlua::Result<()> {
+    host.set("bit", bit::library(lua)?)?;
+    host.set("cjson", json::library(lua)?)?;
+    host.set("cmsgpack", msgpack::library(lua)?)?;
+    host.set("struct", structs::library(lua)?)?;
+    host.set("strings", strings::library(lua)?)
+}
+
+/// How deeply JSON and MessagePack may be nested, whatever cjson's settings say. Each level holds two of the 8,000 references that mlua
+/// has. Redis runs out of Lua stack at about 4,000 levels.
+const NESTING_MAX: usize = 3900;
+/// How many values a function may return, for the same reason.
+const RESULTS_MAX: usize = 7900;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,164 @@
+//! Lets functions that are written in Rust check their arguments and fail as those of Lua's C libraries do.
+
+use super::watchdog::{self, Abort};
+use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
+use std::fmt::{self, Display};
+
+/// An error that a script may catch. mlua carries it as userdata, which [`error_value`] turns into what the script expects.
+#[derive(Debug)]
+pub(super) enum ScriptError {
+    /// Becomes a string.
+    Message(String),
+    /// Becomes a table with the field `err`.
+    Reply(String),
+}
+
+impl Display for ScriptError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (ScriptError::Message(text) | ScriptError::Reply(text)) = self;
+        f.write_str(text)
+    }
+}
+
+impl std::error::Error for ScriptError {}
+
+impl From<ScriptError> for mlua::Error {
+    fn from(error: ScriptError) -> mlua::Error {
+        mlua::Error::external(error)
+    }
+}
+
+/// Returns the Lua value of a caught error. Fails if it is an abort, which no script may catch.
+pub(super) fn error_value(lua: &Lua, caught: Value) -> mlua::Result<Value> {
+    let Value::Error(error) = caught else { return Ok(caught) };
+    match error.downcast_ref() {
+        Some(ScriptError::Message(text)) => lua.create_string(text).map(Value::String),
+        Some(ScriptError::Reply(text)) => lua.create_table_from([("err", &**text)]).map(Value::Table),
+        None => match Abort::caused_by(&error) {
+            // The script has recursed too deeply, and the last call happened to be one of mlua.
+            Abort::Unsupported(why) if why.ends_with("stack overflow") => {
+                lua.create_string(why.trim_start_matches("runtime error: ")).map(Value::String)
+            }
+            abort => Err(abort.raise()),
+        },
+    }
+}
+
+/// Returns an error whose message begins with the position of the call, as in `user_script:3: message`.
+pub(super) fn error(lua: &Lua, message: impl Display) -> mlua::Error {
+    let position = lua.inspect_stack(1, |caller| match caller.source().short_src.as_deref() {
+        Some(OWN_SOURCE) => Some(format!("{SCRIPT_SOURCE}:{}: ", script_line(lua))),
+        source => Some(format!("{}:{}: ", source?, caller.current_line()?)),
+    });
+    ScriptError::Message(format!("{}{message}", position.flatten().unwrap_or_default())).into()
+}
+
+/// Returns the line that the script is running; 1 if a tail call has lost it.
+pub(super) fn script_line(lua: &Lua) -> usize {
+    let line_at = |level| {
+        lua.inspect_stack(level, |frame| {
+            frame.current_line().filter(|_| frame.source().short_src.as_deref() == Some(SCRIPT_SOURCE))
+        })
+    };
+    (1..=FRAMES_SEARCHED).map_while(line_at).flatten().next().unwrap_or(1)
+}
+
+/// Adds a function to a library.
+pub(super) fn define<R: IntoLuaMulti>(
+    lua: &Lua,
+    library: &Table,
+    name: &str,
+    function: impl Fn(&Arguments<'_>) -> mlua::Result<R> + 'static,
+) -> mlua::Result<()> {
+    library.set(name, lua.create_function(move |lua, values| function(&Arguments { lua, values }))?)
+}
+
+/// The arguments of a call. Positions count from 1.
+pub(super) struct Arguments<'l> {
+    pub(super) lua: &'l Lua,
+    values: MultiValue,
+}
+
+impl Arguments<'_> {
+    pub(super) fn count(&self) -> usize {
+        self.values.len()
+    }
+
+    /// Returns nil for a missing argument.
+    pub(super) fn value(&self, position: usize) -> &Value {
+        self.values.get(position - 1).unwrap_or(&Value::Nil)
+    }
+
+    /// Accepts a number too.
+    pub(super) fn string(&self, position: usize) -> mlua::Result<LuaString> {
+        let string = self.lua.coerce_string(self.value(position).clone())?;
+        string.ok_or_else(|| self.wrong_type(position, "string"))
+    }
+
+    /// Accepts a string that spells a number too.
+    pub(super) fn number(&self, position: usize) -> mlua::Result<f64> {
+        to_number(self.lua, self.value(position))?.ok_or_else(|| self.wrong_type(position, "number"))
+    }
+
+    pub(super) fn integer(&self, position: usize) -> mlua::Result<i64> {
+        self.number(position).map(truncate)
+    }
+
+    pub(super) fn integer_or(&self, position: usize, default: i64) -> mlua::Result<i64> {
+        if self.value(position).is_nil() { Ok(default) } else { self.integer(position) }
+    }
+
+    pub(super) fn wrong_type(&self, position: usize, expected: &str) -> mlua::Error {
+        let found = self.values.get(position - 1).map_or("no value", type_name);
+        self.invalid(position, format_args!("{expected} expected, got {found}"))
+    }
+
+    /// Returns the error for a bad argument. Lua names a function as its caller did, and does not count the `self` of a method.
+    pub(super) fn invalid(&self, position: usize, why: impl Display) -> mlua::Error {
+        let message = self.lua.inspect_stack(0, |function| {
+            let names = function.names();
+            let name = names.name.as_deref().unwrap_or("?");
+            match position as i64 - i64::from(names.name_what == Some("method")) {
+                0 if position == 1 => format!("calling '{name}' on bad self ({why})"),
+                position => format!("bad argument #{position} to '{name}' ({why})"),
+            }
+        });
+        error(self.lua, message.unwrap_or_default())
+    }
+}
+
+pub(super) fn to_number(lua: &Lua, value: &Value) -> mlua::Result<Option<f64>> {
+    match value {
+        Value::Integer(number) => Ok(Some(*number as f64)),
+        Value::Number(number) => Ok(Some(*number)),
+        Value::String(text) => {
+            if text.as_bytes().len() > LONG_NUMBER_BYTES {
+                watchdog::check(lua)?;
+            }
+            lua.coerce_number(value.clone())
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Converts as C does on x86-64, where NaN and numbers out of range give the least integer.
+pub(super) fn truncate(number: f64) -> i64 {
+    if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
+}
+
+/// Returns what Lua's `type` would.
+pub(super) fn type_name(value: &Value) -> &'static str {
+    match value {
+        Value::Integer(_) => "number",
+        Value::LightUserData(_) => "userdata",
+        other => other.type_name(),
+    }
+}
+
+/// The names that error messages give to the script and to our own Lua files.
+const SCRIPT_SOURCE: &str = "user_script";
+const OWN_SOURCE: &str = "gramme";
+/// Our own functions nest less deeply than this.
+const FRAMES_SEARCHED: usize = 12;
+/// Parsing a longer string is worth a look at the clock.
+const LONG_NUMBER_BYTES: usize = 256;
