@@ -169,8 +169,7 @@ fn read_sibling(r: &mut Reader<'_>, whole: &Bytes) -> Result<Sibling, BadBytes> 
     let author = NodeId(r.u64()?);
     let ttl_ms = r.varint()?;
     let content_type = r.bytes_of(whole)?;
-    // One entry more than a client may have: the runs of a number.
-    let count = r.count(META_ENTRIES_MAX + 2)?;
+    let count = r.count(STORED_META_ENTRIES_MAX)?;
     let meta = r.list(count, |r| Ok((r.bytes_of(whole)?, r.bytes_of(whole)?)))?;
     let content = match r.u8()? {
         KIND_TOMBSTONE => Content::Tombstone,
@@ -434,3 +433,5 @@ const KIND_SUMMARY: u8 = 4;
 const INTERVAL_BYTES_MIN: usize = 10;
 /// The fewest bytes that a sibling can take. Decoders refuse a count for which the input is too short.
 const SIBLING_BYTES_MIN: usize = 53;
+/// A client's entries, and one each of numbers, collections and HyperLogLogs.
+const STORED_META_ENTRIES_MAX: usize = META_ENTRIES_MAX + 3;

@@ -32,6 +32,7 @@ pub mod counter;
 pub mod frontier;
 pub mod gossip;
 pub mod hlc;
+pub mod hyperloglog;
 pub mod id;
 pub mod layout;
 pub mod limits;

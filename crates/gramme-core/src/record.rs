@@ -19,7 +19,7 @@ use crate::context::Context;
 use crate::hlc::Stamp;
 use crate::id::{Dot, Incarnation, NodeId, RequestId};
 use crate::seen::Seen;
-use crate::{collection, counter};
+use crate::{collection, counter, hyperloglog};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -316,7 +316,7 @@ impl Record {
     /// ([`Record::with_event`]). Otherwise a replica that has forgotten the request id would keep the second copy of
     /// the write for ever.
     ///
-    /// The siblings of a number or a collection stay, since each may know of changes that the others lack.
+    /// The siblings of a number, a collection or a HyperLogLog stay, since each may know of changes that the others lack.
     pub fn collapse_retries(&mut self) -> bool {
         if self.siblings.len() < 2 || self.merges() {
             return false;
@@ -351,7 +351,9 @@ impl Record {
 
     /// Whether readers merge the siblings to one value.
     fn merges(&self) -> bool {
-        counter::has_runs(self) || collection::has_seen(self)
+        counter::has_runs(self)
+            || collection::has_seen(self)
+            || hyperloglog::siblings::expires_ms(self).is_some()
     }
 
     /// Adds the dot of an event that left no sibling, such as the removal of a retry's second copy. Pull sessions and
@@ -407,9 +409,12 @@ impl Record {
         Some((context, stamp))
     }
 
-    /// Returns when the first value of the record expires, in milliseconds since 1970, if any does. A number or a
-    /// collection that several nodes have changed is one value.
+    /// Returns when the first value of the record expires, in milliseconds since 1970, if any does. A number, a
+    /// collection or a HyperLogLog that several nodes have changed is one value.
     pub fn expires_ms(&self) -> Option<u64> {
+        if let Some(at) = hyperloglog::siblings::expires_ms(self) {
+            return Some(at).filter(|&at| at > 0);
+        }
         if collection::has_seen(self) {
             return Some(collection::expires_ms(self)).filter(|&at| at > 0);
         }

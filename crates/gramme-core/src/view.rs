@@ -2,7 +2,7 @@
 
 use crate::bucket::Mode;
 use crate::record::{Record, Sibling};
-use crate::{collection, counter};
+use crate::{collection, counter, hyperloglog};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
@@ -19,8 +19,10 @@ pub enum View<'a> {
 }
 
 impl Record {
-    /// Makes a record that was read ready for clients: the siblings of a number or a collection become one value. Nobody may store it.
+    /// Makes a record that was read ready for clients: the siblings of a number, a collection or a HyperLogLog become one value.
+    /// Nobody may store it.
     pub fn show(&mut self, now_ms: u64) {
+        hyperloglog::siblings::show(self);
         counter::show(self, now_ms);
         collection::show(self, now_ms);
     }

@@ -3,13 +3,13 @@
 
 use super::{
     CHECKSUM_BYTES, INTERVAL_BYTES_MIN, KIND_ELEMENTS, KIND_SUMMARY, KIND_TOMBSTONE, KIND_VALUE,
-    RECORD_VERSION, Reader, check_record,
+    RECORD_VERSION, Reader, STORED_META_ENTRIES_MAX, check_record,
 };
 use crate::clock::Interval;
 use crate::collection::Elements;
 use crate::hlc::Stamp;
 use crate::id::{Dot, Incarnation};
-use crate::limits::{CLOCK_INTERVALS_MAX, META_ENTRIES_MAX};
+use crate::limits::CLOCK_INTERVALS_MAX;
 use crate::record::SpentList;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -66,7 +66,7 @@ impl<'a> Glance<'a> {
         let (stamp, _request) = (Stamp(r.u64().ok()?), r.u128().ok()?);
         let (checksum, _author, ttl_ms) = (r.u64().ok()?, r.u64().ok()?, r.varint().ok()?);
         let _content_type = r.slice().ok()?;
-        for _ in 0..r.count(META_ENTRIES_MAX + 2).ok()? {
+        for _ in 0..r.count(STORED_META_ENTRIES_MAX).ok()? {
             let (_name, _value) = (r.slice().ok()?, r.slice().ok()?);
         }
         let kind = r.u8().ok()?;

@@ -227,8 +227,8 @@ fn what_cannot_be_a_record_is_refused_though_its_checksum_is_right() {
     let many =
         |n: usize| Sibling { meta: vec![(Bytes::new(), Bytes::new()); n], ..sibling(dot(1, 1), 1, "v") };
     // A number or a collection has entries of its own beside what a client may give.
-    assert!(decode_record(&encode_record(&sound(many(META_ENTRIES_MAX + 2)))).is_ok());
-    refused(body(&sound(many(META_ENTRIES_MAX + 3))), "more metadata than allowed");
+    assert!(decode_record(&encode_record(&sound(many(META_ENTRIES_MAX + 3)))).is_ok());
+    refused(body(&sound(many(META_ENTRIES_MAX + 4))), "more metadata than allowed");
 
     // One sibling, of event (1, 1), and a clock that does not hold it, holds an empty run, or overflows.
     let one_sibling = body(&plain)[11..].to_vec();

@@ -314,6 +314,14 @@ fn the_layout_of_format_3_opens_with_who_is_lost_and_what_it_returns_to() {
 }
 
 #[test]
+fn the_history_of_a_hyperloglog_of_format_1_opens_and_is_written_alike() {
+    let record = crate::hyperloglogs::added_on_two_sides();
+    let bytes = golden("hyperloglog_v1.bin", &encode_record(&record));
+    assert_eq!(decode_record(&bytes.clone().into()), Ok(record.clone()));
+    assert_eq!(encode_record(&record), bytes);
+}
+
+#[test]
 fn the_context_of_format_1_opens_and_is_written_alike() {
     let token = context().to_token(&key("golden"), &SECRET);
     let kept = String::from_utf8(golden("context_v1.txt", token.as_bytes())).expect("text");

@@ -18,6 +18,7 @@ mod exhaustive;
 mod glance;
 mod golden;
 mod gossip;
+mod hyperloglogs;
 mod kv679;
 mod large_collections;
 mod layout;

@@ -287,7 +287,7 @@ pub(super) fn within_reach(
 /// write replaces only the additions and elements that its coordinator has.
 pub(super) fn builds_on(put: &Put, mode: Mode, is_home: bool) -> Option<&Context> {
     let needs_all = match put.op {
-        Op::Set(_) | Op::Delete { collection: None } => false,
+        Op::Set(_) | Op::AddRegisters(_) | Op::Delete { collection: None } => false,
         Op::Add { sets_ttl, .. } => sets_ttl,
         Op::Delete { collection: Some(_) } | Op::SetTtl { .. } | Op::Expire { .. } | Op::Edit { .. } => true,
     };

@@ -12,12 +12,12 @@ use apply::PendingWrite;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{self, elements_of};
-use gramme_core::counter;
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
 use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
+use gramme_core::{counter, hyperloglog};
 use gramme_storage::EngineError;
 use gramme_wire::{Expect, Op, Put, Reason};
 use std::rc::Rc;
@@ -158,6 +158,9 @@ impl Replica {
         }
         if collection::has_seen(local.record()) {
             collection::bury(local.record(), &mut tombstone);
+        }
+        if hyperloglog::siblings::has_additions(local.record()) {
+            hyperloglog::siblings::bury(local.record(), &mut tombstone);
         }
         let record = local.record().put(&saw, tombstone);
         self.mint(row, &local, record, Vec::new(), dot, saw).map(Some)

@@ -58,7 +58,10 @@ pub(super) async fn fence<'n>(
     // The round may have seen writes that only the lost primary has. A change that builds on the value must not replace them.
     let replaces_value = matches!(put.op, Op::Set(_) | Op::Delete { collection: None });
     let clock = if replaces_value { seen } else { Context::clock_of(&record) };
-    put.context = Some(Context { clock, ..Context::blind() });
+    // A HyperLogLog replaces only the registers that it has. Readers merge it with the other changes.
+    if !matches!(put.op, Op::AddRegisters(_)) {
+        put.context = Some(Context { clock, ..Context::blind() });
+    }
     let begun = begin(node, partition, put, commit, false).await?;
     if let Some(home) = node.home(partition)
         && let Ok(stored) = node.0.store.latest(&home.row(key)).await

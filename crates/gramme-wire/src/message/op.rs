@@ -40,6 +40,9 @@ pub enum Op {
     },
     /// Changes elements of a collection.
     Edit { edits: Edits, sets_ttl: bool },
+    /// Stores a HyperLogLog that has all registers of the value which the put's context covers. Readers merge it with
+    /// concurrent ones. Only rounds send it.
+    AddRegisters(Bytes),
 }
 
 impl Op {
@@ -56,7 +59,11 @@ impl Op {
     /// Whether the operation goes to the key's first home, which applies such operations one at a time.
     pub fn needs_first_home(&self) -> bool {
         match self {
-            Op::Set(_) | Op::SetTtl { .. } | Op::Expire { .. } | Op::Delete { collection: None } => false,
+            Op::Set(_)
+            | Op::AddRegisters(_)
+            | Op::SetTtl { .. }
+            | Op::Expire { .. }
+            | Op::Delete { collection: None } => false,
             Op::Add { .. } | Op::Edit { .. } | Op::Delete { collection: Some(_) } => true,
         }
     }
@@ -65,7 +72,12 @@ impl Op {
     pub fn reads_first(&self) -> bool {
         match self {
             Op::Add { .. } => true,
-            Op::Set(_) | Op::Delete { .. } | Op::SetTtl { .. } | Op::Expire { .. } | Op::Edit { .. } => false,
+            Op::Set(_)
+            | Op::AddRegisters(_)
+            | Op::Delete { .. }
+            | Op::SetTtl { .. }
+            | Op::Expire { .. }
+            | Op::Edit { .. } => false,
         }
     }
 
@@ -73,7 +85,9 @@ impl Op {
     /// any addition to an element of a collection.
     pub fn is_repeatable(&self) -> bool {
         match self {
-            Op::Set(_) | Op::Delete { .. } | Op::SetTtl { .. } | Op::Expire { .. } => true,
+            Op::Set(_) | Op::AddRegisters(_) | Op::Delete { .. } | Op::SetTtl { .. } | Op::Expire { .. } => {
+                true
+            }
             Op::Add { named, .. } => *named,
             Op::Edit { edits, .. } => !edits.list.iter().any(|edit| matches!(edit.to, To::Sum(_))),
         }
@@ -83,7 +97,7 @@ impl Op {
     pub fn is_delete(&self) -> bool {
         match self {
             Op::Delete { .. } | Op::Expire { .. } => true,
-            Op::Set(_) | Op::SetTtl { .. } | Op::Add { .. } | Op::Edit { .. } => false,
+            Op::Set(_) | Op::AddRegisters(_) | Op::SetTtl { .. } | Op::Add { .. } | Op::Edit { .. } => false,
         }
     }
 
@@ -97,7 +111,9 @@ impl Op {
         match self {
             Op::Delete { collection } => collection.is_some(),
             Op::Edit { edits, .. } => edits.list.iter().any(|edit| edit.to == To::Gone),
-            Op::Set(_) | Op::SetTtl { .. } | Op::Expire { .. } | Op::Add { .. } => false,
+            Op::Set(_) | Op::AddRegisters(_) | Op::SetTtl { .. } | Op::Expire { .. } | Op::Add { .. } => {
+                false
+            }
         }
     }
 
@@ -106,7 +122,9 @@ impl Op {
         match self {
             Op::Delete { collection } => collection.is_some(),
             Op::Edit { edits, .. } => edits.clears,
-            Op::Set(_) | Op::SetTtl { .. } | Op::Expire { .. } | Op::Add { .. } => false,
+            Op::Set(_) | Op::AddRegisters(_) | Op::SetTtl { .. } | Op::Expire { .. } | Op::Add { .. } => {
+                false
+            }
         }
     }
 
@@ -119,14 +137,16 @@ impl Op {
     pub fn kept_stamp(&self) -> Option<Stamp> {
         match self {
             Op::SetTtl { stamp, .. } | Op::Expire { stamp } => Some(*stamp),
-            Op::Set(_) | Op::Delete { .. } | Op::Add { .. } | Op::Edit { .. } => None,
+            Op::Set(_) | Op::AddRegisters(_) | Op::Delete { .. } | Op::Add { .. } | Op::Edit { .. } => None,
         }
     }
 
     /// Returns the content that travels with the write. For `Add` and `Edit` the coordinator stores the result instead.
     pub fn content(&self) -> Content {
         match self {
-            Op::Set(value) | Op::SetTtl { value, .. } => Content::Value(value.clone()),
+            Op::Set(value) | Op::AddRegisters(value) | Op::SetTtl { value, .. } => {
+                Content::Value(value.clone())
+            }
             Op::Delete { .. } | Op::Expire { .. } => Content::Tombstone,
             Op::Add { expected_sum: Some(sum), .. } => Content::Value(sum.to_string().into()),
             Op::Add { expected_sum: None, .. } | Op::Edit { .. } => Content::Value(Bytes::new()),
@@ -136,7 +156,7 @@ impl Op {
     /// Returns the length of the value that the write stores as it is.
     pub fn value_len(&self) -> usize {
         match self {
-            Op::Set(value) | Op::SetTtl { value, .. } => value.len(),
+            Op::Set(value) | Op::AddRegisters(value) | Op::SetTtl { value, .. } => value.len(),
             Op::Add { expected_sum, .. } => expected_sum.map_or(0, |sum| sum.to_string().len()),
             Op::Delete { .. } | Op::Expire { .. } | Op::Edit { .. } => 0,
         }

@@ -96,6 +96,10 @@ fn write_op(w: &mut FrameWriter<'_>, op: &Op, more_follows: bool) {
             w.u8(if *named { ADDS_NAMED } else { ADDS });
             w.u64(*by as u64);
         }
+        Op::AddRegisters(_) => {
+            w.u64(0);
+            w.u8(ADDS_REGISTERS);
+        }
         Op::Edit { edits, sets_ttl } => {
             w.u64((*sets_ttl).into());
             w.u8(ADDS_NOTHING);
@@ -109,6 +113,9 @@ fn read_op(r: &mut Source<'_>, value: Option<Bytes>) -> Result<Op, WireError> {
     let stamp = if r.r.remaining() > 0 { r.r.u64()? } else { 0 };
     let sets_ttl = stamp > 0;
     let adds = if r.r.remaining() > 0 { r.r.u8()? } else { ADDS_NOTHING };
+    if adds == ADDS_REGISTERS {
+        return Ok(Op::AddRegisters(value.ok_or(BadBytes::Malformed)?));
+    }
     if adds != ADDS_NOTHING {
         let expected_sum = value.and_then(|text| counter::whole(&text));
         return Ok(Op::Add { by: r.r.u64()? as i64, named: adds == ADDS_NAMED, sets_ttl, expected_sum });
@@ -428,6 +435,7 @@ const PUT_EXPECT: u8 = 128;
 const ADDS_NOTHING: u8 = 0;
 const ADDS: u8 = 1;
 const ADDS_NAMED: u8 = 2;
+const ADDS_REGISTERS: u8 = 3;
 const NO_COLLECTION: u8 = 0;
 const EXPECT_ABSENT: u8 = 0;
 const EXPECT_PRESENT: u8 = 1;

@@ -23,6 +23,16 @@ fn every_operation_keeps_its_bytes() {
     }
 }
 
+#[test]
+fn the_addition_to_a_hyperloglog_keeps_its_bytes() {
+    let mut message = message("set_until");
+    let Body::Request(PeerRequest::Forward { put }) = &mut message.body else { panic!("no put") };
+    put.op = Op::AddRegisters("HYLL".into());
+    let kept = golden("registers.txt", &[("add_registers".to_owned(), framed(&message).to_vec())]);
+    let bytes: Vec<_> = kept.into_iter().map(|(_, bytes)| peer::decode(body(&bytes)).unwrap()).collect();
+    assert_eq!(bytes, [message]);
+}
+
 /// Returns the operation of a golden message after its stamp, which is `from_end` bytes before the end, was replaced.
 fn with_other_stamp(name: &str, from_end: usize) -> Op {
     let mut bytes = body(&framed(&message(name))).to_vec();

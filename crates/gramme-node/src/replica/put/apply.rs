@@ -5,7 +5,7 @@
 
 use gramme_core::bucket::{BucketSettings, Mode};
 use gramme_core::collection::{self, Edit, Edits, To, Unchanged};
-use gramme_core::{Content, Context, Record, RequestId, Sibling, Stamp, counter};
+use gramme_core::{Content, Context, Record, RequestId, Sibling, Stamp, counter, hyperloglog};
 use gramme_wire::{Op, Put, Reason};
 
 /// A write between its checks and the store.
@@ -29,7 +29,11 @@ impl PendingWrite<'_> {
         match &put.op {
             Op::Set(_) | Op::Delete { collection: None } | Op::Expire { .. } => self.replace(),
             Op::Delete { collection: Some(_) } => self.delete_collection(),
+            Op::SetTtl { stamp, value } if hyperloglog::siblings::continues(self.stored, value) => {
+                self.update_hyperloglog(true, |write| write.set_ttl(*stamp))
+            }
             Op::SetTtl { stamp, .. } => self.set_ttl(*stamp),
+            Op::AddRegisters(_) => self.update_hyperloglog(false, Self::replace),
             Op::Add { by, named, sets_ttl, .. } => self.add(*by, named.then_some(put.request), *sets_ttl),
             Op::Edit { edits, sets_ttl } => self.edit(edits, *sets_ttl),
         }?;
@@ -69,6 +73,28 @@ impl PendingWrite<'_> {
         let first = self.expiry_from(self.now_ms);
         self.update_collection(collection::Change::Edit { edits, first, expiry: sets_ttl.then_some(first) })?;
         check_size(edits, &self.sibling, self.settings)
+    }
+
+    /// `as_string` updates what the key keeps from its time as a counter or a collection.
+    fn update_hyperloglog(
+        &mut self,
+        sets_ttl: bool,
+        as_string: impl FnOnce(&mut Self) -> Result<(), Reason>,
+    ) -> Result<(), Reason> {
+        // Siblings that have arrived since the value was read must stay: they have other registers.
+        let read = self.saw.clone();
+        as_string(self)?;
+        self.saw = read;
+        if self.is_lww() {
+            hyperloglog::siblings::write(
+                self.stored,
+                &self.saw.clock,
+                &mut self.sibling,
+                sets_ttl,
+                self.now_ms,
+            );
+        }
+        Ok(())
     }
 
     fn update_existing_counter(&mut self, change: counter::Change) -> Result<(), Reason> {
