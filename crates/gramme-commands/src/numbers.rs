@@ -48,7 +48,7 @@ impl Clock {
     pub fn point(self, command: &str, time: &[u8]) -> Result<Point, Reply> {
         let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
         let ms = integer(time)?.checked_mul(factor).ok_or_else(|| bad_time(command))?;
-        check_range(command, ms.unsigned_abs())?;
+        check_range(command, ms.max(0).unsigned_abs())?;
         Ok(Point { ms, from_now: matches!(self, Clock::Ex | Clock::Px) })
     }
 

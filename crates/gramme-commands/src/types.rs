@@ -1,6 +1,8 @@
 //! The commands over keys, one file per data type. Each function checks the arguments that are no keys, and returns an
 //! [`Action`](crate::Action): what to do with the keys on a draft.
 
+#[cfg(test)]
+mod answers;
 pub(crate) mod blocking;
 pub(crate) mod collections;
 pub(crate) mod expiry;
@@ -12,3 +14,5 @@ pub(crate) mod sort;
 pub(crate) mod sorted_sets;
 pub(crate) mod streams;
 pub(crate) mod strings;
+#[cfg(test)]
+mod transcript;

@@ -93,13 +93,21 @@ fn first_is_timeout(args: &[Bytes]) -> Result<(Vec<Bytes>, Patience), Reply> {
 
 /// Reads a time in seconds. 0 is for ever.
 fn patience(text: &[u8]) -> Result<Patience, Reply> {
-    let seconds = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
-    let bad = || Reply::err("timeout is not a float or out of range");
-    let seconds = seconds.filter(|seconds| seconds.is_finite()).ok_or_else(bad)?;
+    let number = |text: &str| match text.strip_prefix("0x") {
+        Some(digits) => u64::from_str_radix(digits, 16).ok().map(|seconds| seconds as f64),
+        None => text.parse::<f64>().ok(),
+    };
+    let seconds = std::str::from_utf8(text).ok().and_then(number).filter(|seconds| !seconds.is_nan());
+    let seconds = seconds.ok_or_else(|| Reply::err("timeout is not a float or out of range"))?;
     if seconds < 0.0 {
         return Err(Reply::err("timeout is negative"));
     }
-    let time = Duration::try_from_secs_f64(seconds).map_err(|_| bad())?;
+    if seconds > TIMEOUT_SECONDS_MAX {
+        return Err(Reply::err("timeout is out of range"));
+    }
     // Redis counts whole milliseconds, and rounds up.
-    Ok(Some(time.max(Duration::from_millis(1))).filter(|_| seconds > 0.0))
+    Ok(Some(Duration::from_secs_f64(seconds).max(Duration::from_millis(1))).filter(|_| seconds > 0.0))
 }
+
+/// Redis refuses a timeout whose end, in milliseconds since 1970, does not fit into 63 bits.
+const TIMEOUT_SECONDS_MAX: f64 = 9.223_37e15;

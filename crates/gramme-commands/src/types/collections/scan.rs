@@ -37,6 +37,15 @@ fn page(next: u64, found: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::Text(next.to_string()), Reply::Array(found)])
 }
 
+/// Returns a small sorted set whole and in the order of scores, as Redis does. Clients rely on that.
+fn by_score(members: &Elements) -> Option<Vec<&Bytes>> {
+    let is_small = !members.is_large()
+        || members.len() <= LISTPACK_MEMBERS_MAX
+            && members.names().all(|name| name.len() <= LISTPACK_NAME_BYTES_MAX);
+    let names = || (0..members.len()).filter_map(|rank| Some(members.ranked(rank)?.1)).collect();
+    (members.kind() == Kind::Sorted && is_small).then(names)
+}
+
 struct Options {
     pattern: Pattern,
     /// How many elements a call looks at.
@@ -66,9 +75,12 @@ impl Options {
 
     fn run(&self, budget: &Budget, members: &Elements, cursor: u64) -> Result<Reply, Reply> {
         budget.visit(self.count.min(members.len()))?;
-        let scanned = members.scan(cursor, self.count);
+        let (names, next) = by_score(members).map(|names| (names, 0)).unwrap_or_else(|| {
+            let scanned = members.scan(cursor, self.count);
+            (scanned.names, scanned.next)
+        });
         let (mut found, mut steps) = (Vec::new(), budget.visits_left() * STEPS_PER_VISIT);
-        for name in scanned.names {
+        for name in names {
             match self.pattern.matches_within(name, &mut steps) {
                 Some(true) => {
                     found.push(Reply::Value(name.clone()));
@@ -83,9 +95,12 @@ impl Options {
                 }
             }
         }
-        Ok(page(scanned.next, found))
+        Ok(page(next, found))
     }
 }
 
 /// So many steps of matching a pattern take about as long as the visit of an element.
 const STEPS_PER_VISIT: usize = 32;
+/// The largest sorted set that Redis keeps as a listpack.
+const LISTPACK_MEMBERS_MAX: usize = 128;
+const LISTPACK_NAME_BYTES_MAX: usize = 64;
