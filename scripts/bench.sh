@@ -6,7 +6,6 @@
 #                               All of them run, and take turns: with ROUNDS=10 TIME=2 a machine that changes its speed changes little
 #   scripts/bench.sh memory     the bare cluster, and gramme with engine = memory
 #   scripts/bench.sh durable    gramme with each engine that keeps rows on disk, and redis with appendfsync always
-#   scripts/bench.sh commands   counters, lists, scripts, MGET and a job queue beside plain GET and SET, with 33 clients and engine = log
 #   scripts/bench.sh etcd       three nodes of etcd (scripts/beside-etcd.py)
 #   scripts/bench.sh cluster    a Redis Cluster of three masters and three replicas, each write waits for its replica (WAIT 1)
 #   scripts/bench.sh buffered   durable and buffered writes at RATE (2000) operations a second, drawn into PICTURE (buffered.svg):
@@ -155,26 +154,6 @@ print("  p99.9 in the middle second " + ", ".join(f"{name}: {statistics.median(p
 PYTHON
 }
 
-# Measures a cluster of this program with each workload of `gramme bench --commands`.
-commands() { # name, program
-  local CLIENTS=33 TIME=${TIME:-3}
-  rows() { # workloads, clients. Lines of one word only tell the progress
-    "$GRAMME" bench --node $node --pid "$server" --seconds "$TIME" --keys "${KEYS:-100000}" --commands "$1" --clients "$2" 2>&1 | grep ' '
-  }
-  start "$1" "$2" log
-  echo "$2"
-  READS=100 measure "$1-get" --node $node
-  measure "$1-get-set" --node $node --no-fill
-  measure "$1-pipeline" --node $node --no-fill --pipeline "${PIPELINE:-16}"
-  rows set,incr,rpush,lpop,script,mset,mget 33
-  rows lpop 12
-  rows hset,incr 1
-  rows job 32 || true # no job may succeed on a release whose scripts are not atomic
-  rows beside-slow-script 4
-  stop
-  rm -rf "${work:?}/$1"
-}
-
 buffer() { "$GRAMME" bucket set default buffered=true --node $node >/dev/null; }
 
 # Tells the median of each figure over all rounds, and how many times those of the bare cluster they are. The processor time is
@@ -232,10 +211,6 @@ for _ in $(seq "${ROUNDS:-1}"); do
       [ -z "${OTHER:-}" ] || gramme other "$OTHER" fjall
       gramme gramme-fjall "$GRAMME" fjall
       gramme gramme-log "$GRAMME" log
-      ;;
-    commands)
-      [ -z "${OTHER:-}" ] || commands other "$OTHER"
-      commands gramme "$GRAMME"
       ;;
     cluster)
       start_redis_cluster
