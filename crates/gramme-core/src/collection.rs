@@ -14,6 +14,7 @@ mod elements;
 pub mod entries;
 mod expected;
 pub mod fetch;
+pub mod groups;
 pub mod items;
 pub mod rows;
 mod seen;
@@ -31,6 +32,7 @@ use crate::record::{Content, Record, Sibling};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use groups::RaceGuard;
 use seen::{NAME, Seen};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +115,15 @@ pub struct Edits {
     /// Whether the key first loses all that it has, whatever that is.
     pub clears: bool,
     pub list: Vec<Edit>,
+}
+
+impl Edits {
+    /// Whether the edits only remove elements. A stream counts such removals in its header.
+    pub fn only_remove(&self) -> bool {
+        self.list
+            .iter()
+            .all(|edit| edit.to == To::Gone || self.kind == Kind::Stream && edit.name == entries::LAST)
+    }
 }
 
 /// What a write does to a key.
@@ -206,8 +217,11 @@ fn together((one, by_one): (Elements, &Clock), (other, by_other): (Elements, &Cl
         for_other.extend((left != others).then(|| (name.clone(), left)));
     }
     let (mut all, changes) =
-        if for_one.len() <= for_other.len() { (one, for_one) } else { (other, for_other) };
+        if for_one.len() <= for_other.len() { (one.clone(), for_one) } else { (other.clone(), for_other) };
     changes.into_iter().for_each(|(name, versions)| all.put(&name, versions));
+    if all.kind() == Kind::Stream {
+        groups::mark_late_entries([&one, &other], &mut all);
+    }
     all
 }
 
@@ -249,11 +263,15 @@ pub fn write(
                 (whole.expiry, whole.seen.turn) = (expiry, whole.seen.turn + 1);
             }
             let mut elements = held.map_or_else(|| Elements::new(kind), Arc::unwrap_or_clone);
+            let mut guard = (kind == Kind::Stream && !clears).then(RaceGuard::default);
+            let apply = |elements: &mut Elements, edit: Edit| {
+                elements.edit(&edit, sibling.dot, sibling.stamp, kept).map_err(Unchanged::NoSum)
+            };
             for edit in list {
-                elements
-                    .edit(&edit.detached(), sibling.dot, sibling.stamp, kept)
-                    .map_err(Unchanged::NoSum)?;
+                let replacement = guard.as_mut().and_then(|guard| guard.check(&elements, edit));
+                apply(&mut elements, replacement.unwrap_or_else(|| edit.detached()))?;
             }
+            guard.into_iter().flat_map(RaceGuard::finish).try_for_each(|mark| apply(&mut elements, mark))?;
             Some(Arc::new(elements))
         }
         Change::Extend(expiry) if !whole.is_plain => {

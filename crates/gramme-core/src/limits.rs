@@ -19,6 +19,13 @@ pub const VALUE_BYTES_MAX: usize = 16 << 20;
 pub const COLLECTION_BYTES_MAX: u64 = 64 << 20;
 /// Elements of a collection. A home stores or removes all of them in one batch if it gets or deletes the whole.
 pub const COLLECTION_ELEMENTS_MAX: usize = 1 << 20;
+/// Bytes and elements up to which a stream with consumer groups takes entries. The rest is room for pending entries.
+pub const GROUPED_STREAM_BYTES_MAX: u64 = COLLECTION_BYTES_MAX / 8 * 7;
+pub const GROUPED_STREAM_ELEMENTS_MAX: usize = COLLECTION_ELEMENTS_MAX / 8 * 7;
+/// Bytes of the name of a consumer group, or of a consumer.
+pub const GROUP_NAME_BYTES_MAX: usize = 1024;
+/// How often a consumer's attempts that find nothing are recorded, in milliseconds.
+pub const CONSUMER_SEEN_MS: u64 = 1000;
 /// Bytes of new elements that go to the other homes with a write. If there are more, the homes fetch them page by page.
 pub const COLLECTION_SENT_BYTES_MAX: usize = 4 << 20;
 /// Bytes of a collection that homes keep in one row. In a larger one each element has a row, so that a change writes little.

@@ -7,6 +7,7 @@ mod sums;
 
 pub use codec::{read_versions, write_versions};
 
+use super::groups::{self, Assignment};
 use super::sorted::{Sorted, Summed};
 use super::{Edit, Kind, To};
 use crate::counter::NoSum;
@@ -58,6 +59,12 @@ impl Element {
     fn shown(&self) -> Bytes {
         shown(&self.versions)
     }
+
+    /// Like [`Element::shown`], with the rules of streams for concurrent writes.
+    fn shown_in(&self, kind: Kind, name: &[u8]) -> Bytes {
+        let is_contested = kind == Kind::Stream && self.versions.len() > 1;
+        is_contested.then(|| groups::resolve(name, &self.versions)).flatten().unwrap_or_else(|| self.shown())
+    }
 }
 
 impl PartialEq for Element {
@@ -79,6 +86,8 @@ pub struct Elements {
     by_name: Sorted<Bytes, Element>,
     /// The members of a sorted set by score. Other kinds have none.
     by_score: Sorted<(Score, Bytes), ()>,
+    /// The pending entries of a stream by group and consumer.
+    by_consumer: Sorted<Assignment, ()>,
     /// The names of a large hash, set or sorted set in the order of a scan.
     by_hash: Option<HashIndex>,
     bytes: u64,
@@ -97,9 +106,9 @@ impl Eq for Elements {}
 
 impl Elements {
     pub fn new(kind: Kind) -> Elements {
-        let (by_name, by_score) = (Sorted::default(), Sorted::default());
+        let (by_name, by_score, by_consumer) = Default::default();
         let checksum = kind.letter().into();
-        Elements { kind, by_name, by_score, by_hash: None, bytes: 0, checksum, elsewhere: None }
+        Elements { kind, by_name, by_score, by_consumer, by_hash: None, bytes: 0, checksum, elsewhere: None }
     }
 
     /// Returns the same collection without its elements. It says what there is, and nobody can read or change it.
@@ -178,12 +187,12 @@ impl Elements {
 
     /// Returns the value that readers see.
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
-        self.by_name.get(name).map(Element::shown)
+        self.by_name.get(name).map(|element| element.shown_in(self.kind, name))
     }
 
     /// Returns the element at a position in the order of names.
     pub fn at(&self, position: usize) -> Option<(Bytes, Bytes)> {
-        self.by_name.at(position).map(|(name, element)| (name.clone(), element.shown()))
+        self.by_name.at(position).map(|(name, element)| (name.clone(), element.shown_in(self.kind, name)))
     }
 
     /// Returns how many elements have lower names.
@@ -198,7 +207,7 @@ impl Elements {
 
     /// Returns the elements from a position on, in the order of names.
     pub fn iter_from(&self, position: usize) -> impl Iterator<Item = (&Bytes, Bytes)> {
-        self.by_name.iter_from(position).map(|(name, element)| (name, element.shown()))
+        self.by_name.iter_from(position).map(|(name, element)| (name, element.shown_in(self.kind, name)))
     }
 
     pub fn names(&self) -> impl Iterator<Item = &Bytes> {
@@ -225,6 +234,10 @@ impl Elements {
     pub fn below(&self, score: f64, or_equal: bool) -> usize {
         let Score(bits) = Score::of(score);
         self.by_score.position(&(Score(bits + i64::from(or_equal)), Bytes::new()))
+    }
+
+    pub(super) fn by_consumer(&self) -> &Sorted<Assignment, ()> {
+        &self.by_consumer
     }
 
     pub fn versions(&self) -> impl Iterator<Item = (&Bytes, &Versions)> {
@@ -264,6 +277,11 @@ impl Elements {
                 old.map(|old| self.by_score.remove(&(old, name.clone())));
                 new.map(|new| self.by_score.insert((new, name.clone()), ()));
             }
+        } else if self.kind == Kind::Stream {
+            let [new, old] =
+                [new, old].map(|element| groups::assignment(name, || element.as_ref().map(Element::shown)));
+            old.map(|old| self.by_consumer.remove(&old));
+            new.map(|new| self.by_consumer.insert(new, ()));
         }
     }
 
@@ -305,6 +323,11 @@ impl Elements {
             let mut places: Vec<_> = all.iter().map(place).collect();
             places.sort_unstable();
             elements.by_score = Sorted::of(places);
+        } else if kind == Kind::Stream {
+            let assigned = all.iter().filter_map(|(name, it)| groups::assignment(name, || Some(it.shown())));
+            let mut assignments: Vec<_> = assigned.map(|assignment| (assignment, ())).collect();
+            assignments.sort_unstable();
+            elements.by_consumer = Sorted::of(assignments);
         }
         elements.by_name = Sorted::of(all);
         elements.index_if_large();

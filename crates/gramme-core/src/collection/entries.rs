@@ -1,7 +1,7 @@
 //! The entries of a stream. An entry has its id as its name, so that both have the same order, and fields with values. The element
-//! with the empty name is no entry: it keeps the last id if that entry is gone, since no other may get the same.
+//! with the empty name is the stream's [`Header`], and those of [`super::groups`] lie between it and the first entry.
 
-use super::Elements;
+use super::{Edit, Elements, Kind, To, groups};
 use crate::codec::{BadBytes, Reader, Writer};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -15,6 +15,7 @@ pub struct Id {
 }
 
 impl Id {
+    pub const ZERO: Id = Id { ms: 0, number: 0 };
     pub const MAX: Id = Id { ms: u64::MAX, number: u64::MAX };
 
     pub fn next(self) -> Option<Id> {
@@ -41,6 +42,15 @@ impl Id {
         let whole = u128::from_be_bytes(name.try_into().ok()?);
         Some(Id { ms: (whole >> 64) as u64, number: whole as u64 })
     }
+
+    pub(super) fn write(self, w: &mut Writer) {
+        w.varint(self.ms);
+        w.varint(self.number);
+    }
+
+    pub(super) fn read(r: &mut Reader<'_>) -> Result<Id, BadBytes> {
+        Ok(Id { ms: r.varint()?, number: r.varint()? })
+    }
 }
 
 impl fmt::Display for Id {
@@ -49,14 +59,95 @@ impl fmt::Display for Id {
     }
 }
 
-/// The name of the element that keeps the last id.
+/// The name of the header.
 pub const LAST: Bytes = Bytes::new();
+
+/// What a stream remembers of entries that are gone. Adding an entry does not change the stored header.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Header {
+    /// The last id that the stream has given. No other entry may get it.
+    pub last_id: Id,
+    /// The highest id that XDEL has deleted. Needs level 3.
+    pub max_deleted: Id,
+    /// How many entries were deleted or trimmed. Needs level 3.
+    pub removed: u64,
+}
+
+impl Header {
+    pub fn read(stream: &Elements) -> Header {
+        let stored = stream.get(&LAST).map_or_else(Header::default, |value| Header::decode(&value));
+        let newest = stream.len().checked_sub(1).and_then(|last| Id::of(&stream.at(last)?.0));
+        Header { last_id: stored.last_id.max(newest.unwrap_or_default()), ..stored }
+    }
+
+    /// Returns the edit that stores the header. A write lowers none of its fields.
+    pub fn put(&self) -> Edit {
+        Edit { name: LAST, to: To::Value(self.encode()) }
+    }
+
+    /// Returns the edits that store a header which a client has chosen.
+    pub fn reset(&self) -> [Edit; 2] {
+        [Edit { name: LAST, to: To::Gone }, self.put()]
+    }
+
+    pub fn has_counters(&self) -> bool {
+        self.max_deleted != Id::ZERO || self.removed > 0
+    }
+
+    pub(super) fn join(self, other: Header) -> Header {
+        Header {
+            last_id: self.last_id.max(other.last_id),
+            max_deleted: self.max_deleted.max(other.max_deleted),
+            removed: self.removed.max(other.removed),
+        }
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        let mut w = Writer::new();
+        w.raw(&self.last_id.name());
+        if self.has_counters() {
+            self.max_deleted.write(&mut w);
+            w.varint(self.removed);
+        }
+        w.into_bytes()
+    }
+
+    pub(super) fn decode(value: &[u8]) -> Header {
+        let mut r = Reader::new(value);
+        let last_id = r.raw(size_of::<u128>()).ok().and_then(Id::of).unwrap_or_default();
+        let max_deleted = Id::read(&mut r).unwrap_or_default();
+        Header { last_id, max_deleted, removed: r.varint().unwrap_or_default() }
+    }
+}
 
 /// Returns the last id that a stream has given.
 pub fn last_id(stream: &Elements) -> Id {
-    let kept = stream.get(&LAST).and_then(|name| Id::of(&name));
-    let last = stream.len().checked_sub(1).and_then(|last| Id::of(&stream.at(last)?.0));
-    kept.max(last).unwrap_or_default()
+    Header::read(stream).last_id
+}
+
+/// Returns the position among the elements of the first entry with this id or a higher one. `None` is beyond all ids.
+pub fn position(stream: &Elements, id: Option<Id>) -> usize {
+    id.map_or(stream.len(), |id| stream.position(&id.max(Id { ms: 0, number: 1 }).name()))
+}
+
+/// Returns how many entries a stream has.
+pub fn count(stream: &Elements) -> usize {
+    stream.len() - position(stream, Some(Id::ZERO))
+}
+
+/// Returns how many entries were ever added to a stream.
+pub fn added(stream: &Elements) -> u64 {
+    Header::read(stream).removed.saturating_add(count(stream) as u64)
+}
+
+/// Returns the ids of the entries after an id.
+pub fn ids_after(stream: &Elements, id: Id) -> impl Iterator<Item = Id> {
+    stream.versions_from(position(stream, id.next())).filter_map(|(name, _)| Id::of(name))
+}
+
+/// Whether a collection is a stream that only a cluster of level 3 may store.
+pub fn needs_level_3(elements: &Elements) -> bool {
+    elements.kind() == Kind::Stream && (Header::read(elements).has_counters() || groups::exist_in(elements))
 }
 
 /// Returns the value of an entry with these fields and values, which come in turn.

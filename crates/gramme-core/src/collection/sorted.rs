@@ -49,6 +49,8 @@ impl<K, V> Default for Sorted<K, V> {
 
 impl<K, V> Sorted<K, V> {
     pub(super) fn len(&self) -> usize {
+        #[cfg(test)]
+        steps::count();
         self.0.as_ref().map_or(0, |node| node.len)
     }
 
@@ -295,6 +297,8 @@ impl<'t, K, V> Parts<'t, K, V> {
     }
 
     fn open(&mut self, node: &'t Node<K, V>) {
+        #[cfg(test)]
+        steps::count();
         self.0.extend(node.right.0.as_deref().map(Part::Tree));
         self.0.push(Part::Entry(node));
         self.0.extend(node.left.0.as_deref().map(Part::Tree));
@@ -364,6 +368,20 @@ impl<K: Ord + Clone, V: Summed> Node<K, V> {
 /// How many times as heavy as the other one a side may be.
 const RATIO: usize = 3;
 const TURN_TWICE: usize = 2;
+
+/// Counts the nodes that a test's thread passes while it finds a position, changes a tree, or iterates.
+#[cfg(test)]
+pub(super) mod steps {
+    std::thread_local!(static TAKEN: core::cell::Cell<u64> = const { core::cell::Cell::new(0) });
+
+    pub(super) fn count() {
+        TAKEN.set(TAKEN.get() + 1);
+    }
+
+    pub(in crate::collection) fn taken() -> u64 {
+        TAKEN.get()
+    }
+}
 
 #[cfg(test)]
 mod tests;

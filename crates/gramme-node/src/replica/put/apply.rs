@@ -157,7 +157,7 @@ impl PendingWrite<'_> {
 /// Refuses an element that is larger than a value may be, and a collection that has grown too large.
 fn check_size(edits: &Edits, sibling: &Sibling, settings: &BucketSettings) -> Result<(), Reason> {
     // The siblings of a collection may be too large together. Then clients must be able to remove elements.
-    let only_removes = edits.list.iter().all(|edit| edit.to == To::Gone);
+    let only_removes = edits.only_remove();
     let bytes_of = |edit: &Edit| match &edit.to {
         To::Value(value) => edit.name.len().max(value.len()),
         To::Sum(_) => edit.name.len(),

@@ -1,0 +1,61 @@
+//! What merging two copies of a stream takes beyond the rules of all collections.
+
+use super::Group;
+use super::names::{self, Section};
+use crate::collection::entries::{self, Header, Id, LAST};
+use crate::collection::{Elements, Version};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// Returns the value of a header or a group that was written concurrently. In other elements the last write wins.
+pub(in crate::collection) fn resolve(name: &[u8], versions: &[Version]) -> Option<Bytes> {
+    let values = versions.iter().map(|version| &version.value);
+    if *name == LAST {
+        return values.map(|value| Header::decode(value)).reduce(Header::join).map(|header| header.encode());
+    }
+    let (Section::Group, ..) = names::parse(name)? else { return None };
+    // Within an epoch the furthest position counts. Between epochs the lowest does, so that neither a replay nor an entry is lost.
+    let mut furthest = BTreeMap::new();
+    for Group { epoch, position, .. } in values.map(|value| Group::decode(Bytes::new(), value)) {
+        furthest.entry(epoch).and_modify(|other: &mut Id| *other = position.max(*other)).or_insert(position);
+    }
+    let (epoch, position) = furthest.into_iter().min_by_key(|(_, position)| *position)?;
+    Some(Group { name: Bytes::new(), position, entries_read: None, epoch }.encode())
+}
+
+/// Marks the entries that lie at or before a group's position in `merged`, and that neither side has delivered or skipped. Also drops
+/// what is left of destroyed groups. Looks only at the elements in which the sides differ.
+pub(in crate::collection) fn mark_late_entries(sides: [&Elements; 2], merged: &mut Elements) {
+    if !names::exist_in(merged) && !sides.into_iter().any(names::exist_in) {
+        return;
+    }
+    let (mut changed_entries, mut changed_marks) = (Vec::new(), BTreeMap::<&[u8], Vec<Id>>::new());
+    for (name, ..) in sides[0].differences(sides[1]) {
+        match names::parse(name) {
+            Some((_, group, _)) if !merged.contains(&names::group(group)) => merged.put(name, Vec::new()),
+            Some((Section::Late, group, id)) => changed_marks.entry(group).or_default().extend(Id::of(id)),
+            Some(_) => {}
+            None => changed_entries.extend(Id::of(name)),
+        }
+    }
+    for group in Group::all(merged).collect::<Vec<_>>() {
+        let positions = sides.map(|side| Group::find(side, &group.name).map_or(Id::ZERO, |own| own.position));
+        // An entry that both sides have, and neither has marked, is done if one of them has passed it.
+        let unpassed = entries::ids_after(merged, positions[0].max(positions[1]));
+        let mut doubtful: BTreeSet<Id> = unpassed.take_while(|id| *id <= group.position).collect();
+        doubtful
+            .extend(changed_entries.iter().chain(changed_marks.get(&group.name[..]).into_iter().flatten()));
+        for id in doubtful {
+            let (entry, mark) = (id.name(), group.late_mark(id));
+            let is_done = |(side, position): (&&Elements, Id)| {
+                id <= position && side.get(&entry) == merged.get(&entry) && !side.contains(&mark)
+            };
+            let is_late = id <= group.position && !sides.iter().zip(positions).any(is_done);
+            // A mark borrows the dot of its entry. The next merge decides on it here again, whatever the dot says.
+            let version = merged.versions_of(&entry).last().filter(|_| is_late);
+            let version = version.map(|version| Version { value: Bytes::new(), ..*version });
+            merged.put(&mark, version.into_iter().collect());
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Keeps entries from being skipped when a write meets a stream that has more than its command has read. Locks do not hold up
+//! replication, so the other side of a network partition can arrive between the two.
+
+use super::Group;
+use super::names::{self, Section};
+use crate::collection::entries::{self, Header, Id, LAST};
+use crate::collection::{Edit, Elements, To};
+use alloc::collections::BTreeSet;
+use bytes::Bytes;
+
+/// Follows the edits of one write. If the stream is as the command has read it, the guard changes nothing.
+#[derive(Default)]
+pub(in crate::collection) struct RaceGuard {
+    /// The marks of entries that a group has passed, and that no edit so far reports as delivered.
+    marks: BTreeSet<Bytes>,
+    /// The element that the previous edit has removed. A client sets a position or the header by removing it first.
+    removed: Option<Bytes>,
+}
+
+impl RaceGuard {
+    /// Looks at an edit before it is applied. Returns another one if that must take its place.
+    pub(in crate::collection) fn check(&mut self, stream: &Elements, edit: &Edit) -> Option<Edit> {
+        let is_reset = self.removed.take().is_some_and(|name| name == edit.name);
+        match &edit.to {
+            To::Gone => {
+                self.marks.remove(&edit.name);
+                self.removed = Some(edit.name.clone());
+            }
+            To::Value(_) if is_reset => {}
+            To::Value(value) if edit.name == LAST => {
+                return Some(Header::decode(value).join(Header::read(stream)).put());
+            }
+            To::Value(value) => match (Id::of(&edit.name), names::parse(&edit.name)) {
+                (Some(id), _) if names::exist_in(stream) && id <= entries::last_id(stream) => {
+                    let passed = Group::all(stream).filter(|group| id <= group.position);
+                    self.marks.extend(passed.map(|group| group.late_mark(id)));
+                }
+                (_, Some((Section::Group, name, _))) => {
+                    let from = Group::find(stream, name).map_or(Id::ZERO, |before| before.position);
+                    let group = Group::decode(edit.name.slice_ref(name), value);
+                    let passed = entries::ids_after(stream, from).take_while(|id| *id <= group.position);
+                    self.marks.extend(passed.map(|id| group.late_mark(id)));
+                }
+                _ => {}
+            },
+            To::Sum(_) => {}
+        }
+        None
+    }
+
+    /// Returns the edits that must follow those of the write.
+    pub(in crate::collection) fn finish(self) -> impl Iterator<Item = Edit> {
+        self.marks.into_iter().map(|name| Edit { name, to: To::Value(Bytes::new()) })
+    }
+}
