@@ -13,6 +13,7 @@ pub use budget::{Budget, Exceeded};
 use bytes::Bytes;
 pub use change::{Change, Expires, Over, Sum, new_sibling};
 use gramme_core::Key;
+use gramme_core::gossip::level::NUMBERS_FROM;
 use gramme_core::record::Sibling;
 use gramme_wire::resp::Reply;
 pub(crate) use members::ReliesOn;
@@ -66,6 +67,8 @@ pub struct Draft<'s> {
     pub(crate) may_publish: bool,
     /// The time to live that the bucket gives to new values.
     pub ttl_ms: u64,
+    /// The level of formats that commands may write.
+    pub(crate) level: u32,
     /// The keys of the running command, and whether it looks at them.
     keys: Rc<[Option<Key>]>,
     looks: bool,
@@ -94,6 +97,7 @@ impl<'s> Draft<'s> {
             listings: Vec::new(),
             may_publish: true,
             ttl_ms: 0,
+            level: NUMBERS_FROM,
             keys: Rc::default(),
             looks: false,
             is_script: false,

@@ -34,6 +34,7 @@ pub use draft::{
 };
 pub use types::generic::type_name;
 pub use types::sort::prefixes as sort_prefixes;
+pub use types::streams::group_among;
 
 /// The release of Redis whose behaviour and error texts these commands have.
 pub const REDIS_VERSION: &str = "7.2.5";

@@ -197,6 +197,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             Step::Keys(command) => {
                 let sent = &run.commands[position];
                 draft.ttl_ms = self.conditions.settings[&sent.database].ttl_ms;
+                draft.level = run.level;
                 draft.listings.clone_from(&sent.listings);
                 draft.may_publish = sent.may_publish;
                 draft.run(command, seed_of(run.seed, position))

@@ -42,13 +42,9 @@ impl Change {
             bytes if bytes > max => Err(Reason::ValueTooLarge { bytes, max }),
             _ => Ok(()),
         };
-        let mut edits = self
-            .edits
-            .iter()
-            .flat_map(|(edits, _)| &edits.list)
-            .filter(|edit| edit.to != To::Gone)
-            .peekable();
-        let grows = edits.peek().is_some();
+        let mut edits =
+            self.edits.iter().flat_map(|(edits, _)| &edits.list).filter(|edit| edit.to != To::Gone);
+        let grows = self.edits.as_ref().is_some_and(|(edits, _)| !edits.only_remove());
         edits.try_for_each(|Edit { name, to }| match to {
             To::Value(value) => check(name.len().max(value.len())),
             To::Sum(_) | To::Gone => check(name.len()),

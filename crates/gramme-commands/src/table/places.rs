@@ -45,16 +45,26 @@ impl Places {
                 (None, args.get(first as usize..=last as usize).unwrap_or_default(), step)
             }
             Places::Counted(at) => (None, counted(at), 1),
-            Places::Streams => {
-                let at = args.iter().position(|word| word.eq_ignore_ascii_case(b"streams"));
-                let behind = at.map_or(&[][..], |at| &args[at + 1..]);
-                (None, &behind[..behind.len() / 2], 1)
-            }
+            Places::Streams => (None, streams(args), 1),
             Places::Stored => (args.get(1).filter(|_| !counted(2).is_empty()), counted(2), 1),
             Places::Sorted => (args.get(1), stored(args), 1),
         };
         one.into_iter().chain(others.iter().step_by(step as usize))
     }
+}
+
+/// Returns the keys of XREAD and XREADGROUP. A group or a consumer may be named `streams` too.
+fn streams(args: &[Bytes]) -> &[Bytes] {
+    let mut at = 1;
+    while let Some(option) = args.get(at) {
+        at += match &*word(option) {
+            "streams" => return &args[at + 1..][..(args.len() - at - 1) / 2],
+            "group" => 3,
+            "count" | "block" => 2,
+            _ => 1,
+        };
+    }
+    &[]
 }
 
 /// Returns the key in which SORT stores its result.

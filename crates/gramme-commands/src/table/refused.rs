@@ -11,8 +11,6 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
         "gramme export and import, or gramme backup and restore"),
     ("geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
         "keep the places in one value, or in a sorted set by their geohash"),
-    ("xack xautoclaim xclaim xgroup xpending xreadgroup xsetid",
-        "a list with BLMOVE, or a message broker"),
     ("bitcount bitfield bitfield_ro bitop bitpos setbit lcs pfadd pfcount pfdebug pfmerge pfselftest",
         "GET, compute in the client, SET"),
     ("failover psync replconf replicaof slaveof sync",

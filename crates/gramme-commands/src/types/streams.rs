@@ -1,22 +1,69 @@
-//! The commands of streams: entries in the order of their ids, each with fields and values. There are no consumer groups.
+//! The commands of streams: entries in the order of their ids, each with fields and values. The submodules have consumer groups.
 
+mod claim;
+mod groups;
+mod info;
 mod options;
+mod pending;
+mod read_group;
+
+pub(crate) use claim::{xautoclaim, xclaim};
+pub(crate) use groups::xgroup;
+pub(crate) use info::{xinfo, xsetid};
+pub(crate) use pending::{xack, xpending};
+pub use read_group::group_among;
+pub(crate) use read_group::xreadgroup;
 
 use super::collections::{change, look, unchanged};
 use crate::action::Action;
-use crate::errors::{unknown_subcommand, wrong_number};
+use crate::errors::wrong_number;
 use crate::numbers::integer;
 use crate::word;
 use crate::{Budget, Draft, ReliesOn};
 use bytes::Bytes;
-use gramme_core::collection::entries::{self, Id, LAST};
+use gramme_core::collection::entries::{self, Header, Id};
+use gramme_core::collection::groups::exist_in;
 use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_core::gossip::level::GROUPS_FROM;
+use gramme_core::limits::{GROUPED_STREAM_BYTES_MAX, GROUPED_STREAM_ELEMENTS_MAX};
 use gramme_wire::resp::Reply;
 use options::{Asked, Keep, Options, Trim, id};
 use std::sync::Arc;
+use std::time::Duration;
 
 fn stream(draft: &Draft<'_>, at: usize) -> Result<Stream, Reply> {
     draft.members(at, Kind::Stream).map(Stream).map_err(unchanged)
+}
+
+fn edit(draft: &mut Draft<'_>, at: usize, edits: Vec<Edit>) -> Result<(), Reply> {
+    if edits.is_empty() {
+        return Ok(());
+    }
+    draft.edit_members(at, Kind::Stream, edits, ReliesOn::All).map_err(unchanged)
+}
+
+fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
+    if draft.level >= GROUPS_FROM {
+        return Ok(());
+    }
+    Err(Reply::Unsupported(
+        "consumer groups and XSETID need a bucket of mode lww, and formats that older releases cannot read: once all nodes are up and run this release, run `gramme cluster upgrade`".into(),
+    ))
+}
+
+fn blocking(patience: Option<Option<Duration>>, read: Action) -> Action {
+    match patience {
+        Some(patience) => Action::Wait(patience, Box::new(read)),
+        None => read,
+    }
+}
+
+fn id_reply(id: Id) -> Reply {
+    Reply::Text(id.to_string())
+}
+
+fn number(number: u64) -> Reply {
+    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
 struct Stream(Arc<Elements>);
@@ -24,7 +71,7 @@ struct Stream(Arc<Elements>);
 impl Stream {
     /// Returns the position of the first entry among the elements.
     fn start(&self) -> usize {
-        usize::from(self.0.contains(&LAST))
+        self.from(Some(Id::ZERO))
     }
 
     fn len(&self) -> usize {
@@ -33,14 +80,20 @@ impl Stream {
 
     /// Returns the position of the first entry that has this id or a higher one.
     fn from(&self, id: Option<Id>) -> usize {
-        id.map_or(self.0.len(), |id| self.0.position(&id.name()))
+        entries::position(&self.0, id)
     }
 
     fn entry(&self, at: usize) -> Option<Reply> {
         let (name, value) = self.0.at(at)?;
-        let fields = entries::fields_of(&value).unwrap_or_default();
-        let fields = Reply::values(fields);
-        Some(Reply::Array(vec![Reply::Text(Id::of(&name)?.to_string()), fields]))
+        Some(entry_reply(Id::of(&name)?, &value))
+    }
+
+    /// Returns the entry with this id. Charges for it, and for so many bytes that the command is going to write about it.
+    fn gather(&self, budget: &Budget, id: Id, bytes: usize) -> Result<Option<Reply>, Reply> {
+        let entry = self.0.get(&id.name()).map(|value| entry_reply(id, &value));
+        budget.visit(1)?;
+        budget.gather(entry.as_ref().map_or(0, Reply::size) + bytes)?;
+        Ok(entry)
     }
 
     /// Returns up to so many entries, from the first id to the last.
@@ -70,16 +123,37 @@ impl Stream {
         Ok(positions.filter_map(|at| self.0.at(at)).map(|(name, _)| name).collect())
     }
 
-    /// Removes entries. If the last one is among them, the stream keeps its id.
-    fn remove(&self, draft: &mut Draft<'_>, names: Vec<Bytes>) -> Result<(), Reply> {
-        if names.is_empty() {
-            return Ok(());
+    /// Removes entries. `max_deleted` is the highest id among them if XDEL does that.
+    fn remove(&self, draft: &mut Draft<'_>, names: Vec<Bytes>, max_deleted: Id) -> Result<(), Reply> {
+        let (before, mut header) = (Header::read(&self.0), Header::read(&self.0));
+        if draft.level >= GROUPS_FROM {
+            header.removed = header.removed.saturating_add(names.len() as u64);
+            header.max_deleted = header.max_deleted.max(max_deleted);
         }
-        let last = entries::last_id(&self.0).name();
-        let keeps = names.contains(&last).then(|| Edit { name: LAST, to: To::Value(last) });
-        let gone = names.into_iter().map(|name| Edit { name, to: To::Gone });
-        draft.edit_members(0, Kind::Stream, gone.chain(keeps).collect(), ReliesOn::All).map_err(unchanged)
+        let header = (header != before || names.last() == Some(&header.last_id.name())).then(|| header.put());
+        edit(draft, 0, names.into_iter().map(|name| Edit { name, to: To::Gone }).chain(header).collect())
     }
+
+    /// Refuses an entry that would take the room which groups need for pending entries. Without it they could not drain the stream.
+    fn check_room(&self, trim: Option<&Trim>) -> Result<(), Reply> {
+        let is_full =
+            self.0.len() >= GROUPED_STREAM_ELEMENTS_MAX || self.0.bytes() >= GROUPED_STREAM_BYTES_MAX;
+        let makes_room = |trim: &Trim| match trim.keep {
+            Keep::Last(count) => self.len() >= count,
+            Keep::From(id) => self.from(Some(id)) > self.start(),
+        };
+        if is_full && exist_in(&self.0) && !trim.is_some_and(makes_room) {
+            return Err(Reply::Unsupported(format!(
+                "a stream with consumer groups takes entries up to {} MiB or {GROUPED_STREAM_ELEMENTS_MAX} elements: acknowledge and trim some",
+                GROUPED_STREAM_BYTES_MAX >> 20
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn entry_reply(id: Id, value: &Bytes) -> Reply {
+    Reply::Array(vec![id_reply(id), Reply::values(entries::fields_of(value).unwrap_or_default())])
 }
 
 /// The id that XADD wants for its entry.
@@ -107,7 +181,11 @@ impl Wanted {
         match self {
             // Two sides of a cut begin with different numbers, so that both entries stay.
             Wanted::Now if now_ms > last.ms => Some(Id { ms: now_ms, number: (random as u32).into() }),
-            Wanted::Now => last.next(),
+            // They also go on in different steps, since the last id may be ahead of both their clocks.
+            Wanted::Now => match last.number.checked_add(1 + random % RANDOM_STEP_MAX) {
+                Some(number) => Some(Id { number, ..last }),
+                None => last.next(),
+            },
             Wanted::In(ms) if ms == last.ms => last.next().filter(|id| id.ms == ms),
             Wanted::In(ms) => Some(Id { ms, number: 0 }).filter(|&id| id > last),
             Wanted::Exactly(id) => Some(id).filter(|&id| id > last),
@@ -141,12 +219,12 @@ pub(crate) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
         let id = wanted.after(last, draft.now_ms(), draft.random()).ok_or_else(|| {
             Reply::err("The ID specified in XADD is equal or smaller than the target stream top item")
         })?;
-        let added = vec![Edit { name: id.name(), to: To::Value(value.clone()) }];
-        draft.edit_members(0, Kind::Stream, added, ReliesOn::All).map_err(unchanged)?;
+        before.check_room(trim.as_ref())?;
+        edit(draft, 0, vec![Edit { name: id.name(), to: To::Value(value.clone()) }])?;
         if let Some(trim) = &trim {
             let stream = stream(draft, 0)?;
             let gone = stream.beyond(&draft.budget, trim)?;
-            stream.remove(draft, gone)?;
+            stream.remove(draft, gone, Id::ZERO)?;
         }
         Ok(Reply::Text(id.to_string()))
     }))
@@ -161,7 +239,7 @@ pub(crate) fn xtrim(args: &[Bytes]) -> Result<Action, Reply> {
         let stream = stream(draft, 0)?;
         let gone = stream.beyond(&draft.budget, &trim)?;
         let count = gone.len() as i64;
-        stream.remove(draft, gone)?;
+        stream.remove(draft, gone, Id::ZERO)?;
         Ok(Reply::Integer(count))
     }))
 }
@@ -179,7 +257,8 @@ pub(crate) fn xdel(args: &[Bytes]) -> Result<Action, Reply> {
         names.dedup();
         names.retain(|name| stream.0.contains(name));
         let count = names.len() as i64;
-        stream.remove(draft, names)?;
+        let max_deleted = names.last().and_then(|name| Id::of(name)).unwrap_or_default();
+        stream.remove(draft, names, max_deleted)?;
         Ok(Reply::Integer(count))
     }))
 }
@@ -226,8 +305,14 @@ fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Resul
 /// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: answers the entries behind these ids. `$` is the last one;
 /// the door replaces it before a client blocks.
 pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
-    let Asked { keys, ids, most, patience } = options::streams(&args[1..])?;
-    let after = |text: &Bytes| if &text[..] == b"$" { Ok(None) } else { id(text, 0).map(Some) };
+    let Asked { keys, ids, most, patience, .. } = options::streams(&args[1..], false)?;
+    let after = |text: &Bytes| match &text[..] {
+        b"$" => Ok(None),
+        b">" => Err(Reply::err(
+            "The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+        )),
+        _ => id(text, 0).map(Some),
+    };
     let (keys, ids) = (keys.to_vec(), ids.iter().map(after).collect::<Vec<_>>());
     let read = look(move |draft| {
         let mut found = Vec::new();
@@ -244,35 +329,11 @@ pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
         }
         Ok(if found.is_empty() { Reply::NoArray } else { Reply::ByKey(found) })
     });
-    Ok(match patience {
-        Some(patience) => Action::Wait(patience, Box::new(read)),
-        None => read,
-    })
+    Ok(blocking(patience, read))
 }
 
-/// `XINFO STREAM key`.
-pub(crate) fn xinfo(args: &[Bytes]) -> Result<Action, Reply> {
-    match (&*word(&args[1]), args.len()) {
-        ("stream", 3) => {}
-        ("stream", 4..) => {
-            return Err(Reply::Unsupported("the option FULL is not supported: use XRANGE".into()));
-        }
-        ("stream", _) => return Err(wrong_number("xinfo|stream")),
-        _ => return Err(unknown_subcommand("XINFO", &args[1])),
-    }
-    Ok(look(|draft| {
-        let stream = stream(draft, 0)?;
-        if !draft.is_there(0) {
-            return Err(Reply::err("no such key"));
-        }
-        let entry = |at: Option<usize>| at.and_then(|at| stream.entry(at)).unwrap_or(Reply::Null);
-        let pair = |name: &str, value| (Reply::Text(name.to_owned()), value);
-        Ok(Reply::Map(vec![
-            pair("length", Reply::Integer(stream.len() as i64)),
-            pair("last-generated-id", Reply::Text(entries::last_id(&stream.0).to_string())),
-            pair("groups", Reply::Integer(0)),
-            pair("first-entry", entry(Some(stream.start()))),
-            pair("last-entry", entry(stream.0.len().checked_sub(1))),
-        ]))
-    }))
-}
+/// Numbers stay exact in a double for half a billion entries of one millisecond.
+const RANDOM_STEP_MAX: u64 = 1 << 24;
+
+#[cfg(test)]
+mod tests;

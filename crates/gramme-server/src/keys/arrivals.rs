@@ -1,10 +1,11 @@
 //! The clients of this node that are blocked until a key has something for them.
 //!
 //! They stand in a line for each key and type. This node watches each such key at one of its homes. A change wakes the first
-//! client of each line, and a client that leaves wakes the next one. Readers of a stream take nothing away, so all are woken.
+//! client of each line, and a client that leaves wakes the next one. XREAD takes nothing away, so all its clients are woken.
 
 use super::ShardHandle;
 use super::call::Route;
+use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::limits::WATCH_MS;
 use gramme_node::request::{Call, Request, Response};
@@ -20,11 +21,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const YIELD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The type of key that a client waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AwaitedType {
     List,
     SortedSet,
     Stream,
+    /// A stream with new entries for the consumer group of this name.
+    Group(Bytes),
 }
 
 #[derive(Clone, Default)]
@@ -77,7 +80,7 @@ impl Arrivals {
             if !state.keys.contains_key(key) {
                 unwatched.push(key.clone());
             }
-            let line = state.keys.entry(key.clone()).or_default().entry(awaited).or_default();
+            let line = state.keys.entry(key.clone()).or_default().entry(awaited.clone()).or_default();
             is_first |= line.is_empty();
             line.insert(ticket, waiter.clone());
         }
@@ -93,18 +96,18 @@ impl Arrivals {
     }
 
     /// Lets the clients that are already blocked on these keys try, before a new client does.
-    pub(crate) async fn yield_to_blocked(&self, keys: &[Key], awaited: AwaitedType) {
+    pub(crate) async fn yield_to_blocked(&self, keys: &[Key], awaited: &AwaitedType) {
         self.yield_to_earlier(keys, awaited, u64::MAX).await;
     }
 
     /// Returns once each line is empty before `ticket`, or its first client has just found nothing.
-    async fn yield_to_earlier(&self, keys: &[Key], awaited: AwaitedType, ticket: u64) {
+    async fn yield_to_earlier(&self, keys: &[Key], awaited: &AwaitedType, ticket: u64) {
         let first_of = |key: &Key| {
             let state = self.lock();
-            Some(state.keys.get(key)?.get(&awaited)?.range(..ticket).next()?.1.clone())
+            Some(state.keys.get(key)?.get(awaited)?.range(..ticket).next()?.1.clone())
         };
         let all_have_tried = async {
-            for key in keys.iter().filter(|_| awaited != AwaitedType::Stream) {
+            for key in keys.iter().filter(|_| *awaited != AwaitedType::Stream) {
                 while let Some(first) = first_of(key) {
                     let (wakeup, mut attempted) = (first.wake(), first.attempted.subscribe());
                     let attempt = attempted.wait_for(|attempted| *attempted >= wakeup).await;
@@ -166,7 +169,7 @@ impl Place {
 
     /// Lets the clients ahead try first, and then makes an attempt. If that returns something, the caller must drop this place.
     pub(crate) async fn attempt<T>(&self, attempt: impl Future<Output = Option<T>>) -> Option<T> {
-        self.arrivals.yield_to_earlier(&self.keys, self.awaited, self.ticket).await;
+        self.arrivals.yield_to_earlier(&self.keys, &self.awaited, self.ticket).await;
         let wakeups = self.waiter.wakeups.load(Ordering::SeqCst);
         let found = attempt.await;
         if found.is_none() {

@@ -2,6 +2,7 @@
 
 mod collections;
 mod counters;
+mod groups;
 mod keyspace;
 mod network;
 mod partitions;

@@ -18,7 +18,7 @@ structs! {
     Address { node, shard }
     Owner { age, executor, round, attempt }
     Term { number, node, layout }
-    Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain }
+    Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain, level }
     Watched { key, has_value, tag }
     Ran { replies, end, steps }
     Taken { key, kind, elements }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::collection::Kind;
+use gramme_core::gossip::level::LEVEL;
 use gramme_core::limits::DRAFT_BYTES_MAX;
 
 /// A command, a MULTI block, or neighbours in a pipeline.
@@ -27,6 +28,8 @@ pub struct Run {
     pub is_blocking: bool,
     /// Whether the client wants to know the steps.
     pub explain: bool,
+    /// The level of formats that the cluster uses, as far as the door knows.
+    pub level: u32,
 }
 
 /// A command whose permissions the door has checked.
@@ -99,6 +102,7 @@ impl Run {
             replied_bytes: 0,
             is_blocking: false,
             explain: false,
+            level: LEVEL,
         }
     }
 

@@ -39,7 +39,8 @@ pub(super) fn last(text: &Bytes) -> Result<Id, Reply> {
     }
 }
 
-fn end(text: &[u8], number: u64) -> Result<Id, Reply> {
+/// Reads an id, `-` or `+`.
+pub(super) fn end(text: &[u8], number: u64) -> Result<Id, Reply> {
     match text {
         b"-" => Ok(Id::default()),
         b"+" => Ok(Id::MAX),
@@ -118,7 +119,7 @@ impl Options {
     }
 }
 
-/// What XREAD asks for.
+/// What XREAD or XREADGROUP asks for.
 pub(super) struct Asked<'a> {
     pub(super) keys: &'a [Bytes],
     pub(super) ids: &'a [Bytes],
@@ -126,11 +127,14 @@ pub(super) struct Asked<'a> {
     pub(super) most: usize,
     /// How long it waits if there are none; `None` if it does not wait, and `Some(None)` if it waits for ever.
     pub(super) patience: Option<Option<Duration>>,
+    /// The names of the group and the consumer.
+    pub(super) group: Option<&'a [Bytes; 2]>,
+    pub(super) no_ack: bool,
 }
 
-/// Reads the arguments of XREAD.
-pub(super) fn streams(args: &[Bytes]) -> Result<Asked<'_>, Reply> {
-    let (mut most, mut patience, mut rest) = (0, None, args);
+/// Reads the arguments of XREAD, or with `has_group` those of XREADGROUP.
+pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Reply> {
+    let (mut most, mut patience, mut group, mut no_ack, mut rest) = (0, None, None, false, args);
     while let [option, others @ ..] = rest {
         rest = match (&*word(option), others) {
             ("count", [count, others @ ..]) => {
@@ -144,13 +148,29 @@ pub(super) fn streams(args: &[Bytes]) -> Result<Asked<'_>, Reply> {
                 others
             }
             ("streams", [_, ..]) if !others.len().is_multiple_of(2) => {
-                return Err(Reply::err(
-                    "Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
-                ));
+                let (command, special) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
+                return Err(Reply::err(format_args!(
+                    "Unbalanced '{command}' list of streams: for each stream key an ID or '{special}' must be specified."
+                )));
             }
             ("streams", [_, ..]) => {
                 let (keys, ids) = others.split_at(others.len() / 2);
-                return Ok(Asked { keys, ids, most: if most == 0 { usize::MAX } else { most }, patience });
+                let most = if most == 0 { usize::MAX } else { most };
+                return Ok(Asked { keys, ids, most, patience, group, no_ack });
+            }
+            (name @ "group", [_, _, ..]) | (name @ "noack", _) if !has_group => {
+                return Err(Reply::err(format_args!(
+                    "The {} option is only supported by XREADGROUP. You called XREAD instead.",
+                    name.to_uppercase()
+                )));
+            }
+            ("group", [_, _, after @ ..]) => {
+                group = others.first_chunk();
+                after
+            }
+            ("noack", _) => {
+                no_ack = true;
+                others
             }
             _ => return Err(Reply::err("syntax error")),
         };

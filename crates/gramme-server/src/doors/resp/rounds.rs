@@ -30,7 +30,13 @@ pub(super) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: 
 /// Returns the run of neighbours in a pipeline, with the options of their connection.
 pub(super) fn pipeline(shard: &ShardHandle, scope: Scope, commands: Vec<Command>) -> Run {
     let buffer_bytes_max = shard.service.memory.budget.buffer_bytes(usize::MAX) as u64;
-    Run { r: scope.r, w: scope.w, buffer_bytes_max, ..Run::pipeline(commands) }
+    Run {
+        r: scope.r,
+        w: scope.w,
+        buffer_bytes_max,
+        level: shard.service.cluster.users.level(),
+        ..Run::pipeline(commands)
+    }
 }
 
 /// Has commands run. Of a pipeline, only the first few may have run: the caller then sends the rest.

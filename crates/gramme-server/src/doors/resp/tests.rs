@@ -100,6 +100,8 @@ fn line(entry: &Entry, context: &str) -> String {
         "memory" => "memory usage k".to_owned(),
         "xinfo" => "xinfo stream k".to_owned(),
         "xread" => "xread streams k 0".to_owned(),
+        "xgroup" => "xgroup destroy k g".to_owned(),
+        "xreadgroup" => "xreadgroup group g c streams k 0".to_owned(),
         "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => {
             format!("{} 1 k min", entry.name)
         }

@@ -8,6 +8,7 @@ use super::{ShardHandle, table, word};
 use crate::keys::{AwaitedType, Place};
 use crate::peers::Delivery;
 use bytes::Bytes;
+use gramme_commands::group_among;
 use gramme_core::Key;
 use gramme_wire::resp::Reply;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub(super) enum Started {
 pub(super) async fn start(shard: &ShardHandle, command: Command, args: &[Bytes], began: &Began) -> Started {
     let (awaited, key_count) = match &*word(&args[0]) {
         "xread" => (AwaitedType::Stream, usize::MAX),
+        "xreadgroup" => (AwaitedType::Group(group_among(args).cloned().unwrap_or_default()), usize::MAX),
         "bzpopmin" | "bzpopmax" | "bzmpop" => (AwaitedType::SortedSet, usize::MAX),
         // The second key is the destination.
         "blmove" | "brpoplpush" => (AwaitedType::List, 1),
@@ -55,12 +57,12 @@ pub(super) async fn start(shard: &ShardHandle, command: Command, args: &[Bytes],
         _ => command,
     };
     let redis = &shard.service.redis;
-    redis.arrivals.yield_to_blocked(&keys, awaited).await;
+    redis.arrivals.yield_to_blocked(&keys, &awaited).await;
     let served = command.run_waiting(shard).await;
     if !is_nothing(&served.0) {
         return Started::Served(served);
     }
-    let (place, _blocked) = (redis.arrivals.join(shard, keys, awaited), redis.blocked.clone());
+    let (place, _blocked) = (redis.arrivals.join(shard, keys, awaited.clone()), redis.blocked.clone());
     let (args, began) = (args.to_vec(), began.clone());
     Started::Blocked(Box::new(Waiting { command, args, began, end, awaited, place, _blocked }))
 }
@@ -101,6 +103,8 @@ impl Waiting {
             AwaitedType::List => "LLEN",
             AwaitedType::SortedSet => "ZCARD",
             AwaitedType::Stream => "XLEN",
+            // The group has gone with its stream, so there is nothing left to wait for.
+            AwaitedType::Group(_) => return true,
         };
         for key in self.place.keys() {
             match run(shard, self.command.scope, count, key, &[]).await {

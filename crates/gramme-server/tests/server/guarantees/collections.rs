@@ -11,7 +11,7 @@ fn push_jobs(client: &mut Redis, count: usize) -> Vec<String> {
 }
 
 /// Returns a client that is blocked in this command.
-fn blocked(cluster: &Cluster, node: usize, command: &str) -> Redis {
+pub(super) fn blocked(cluster: &Cluster, node: usize, command: &str) -> Redis {
     let mut observer = Redis::connect(cluster.resp(node));
     let mut count =
         || observer.ask("INFO clients").lines().find(|line| line.starts_with("blocked")).map(str::to_owned);

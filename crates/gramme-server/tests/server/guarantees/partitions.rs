@@ -7,12 +7,12 @@ use crate::cluster::until;
 use crate::wire::Redis;
 
 /// Returns a client at each half of the cluster.
-fn clients(network: &Network) -> [Redis; 2] {
+pub(super) fn clients(network: &Network) -> [Redis; 2] {
     [0, 2].map(|node| Redis::connect(network.cluster.resp(node)))
 }
 
 /// Waits until every replica has all that the other replicas have of these keys.
-fn wait_replicated(network: &Network, keys: &[&str]) {
+pub(super) fn wait_replicated(network: &Network, keys: &[&str]) {
     for key in keys {
         until(|| {
             let ring = network.cluster.get(0, &format!("/v1/ring/default/{key}")).json();

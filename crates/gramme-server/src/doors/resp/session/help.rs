@@ -146,4 +146,25 @@ const SUBCOMMANDS: &[(&str, &[Usage])] = &[
             ("RESET", "Forgets them."),
         ],
     ),
+    (
+        "xgroup",
+        &[
+            (
+                "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
+                "Creates a group that reads after this id.",
+            ),
+            ("CREATECONSUMER <key> <group> <consumer>", "Adds a consumer."),
+            ("DELCONSUMER <key> <group> <consumer>", "Removes a consumer with its pending entries."),
+            ("DESTROY <key> <group>", "Removes a group."),
+            ("SETID <key> <group> <id|$> [ENTRIESREAD <count>]", "Lets a group go on after this id."),
+        ],
+    ),
+    (
+        "xinfo",
+        &[
+            ("CONSUMERS <key> <group>", "Describes the consumers of a group."),
+            ("GROUPS <key>", "Describes the groups of a stream."),
+            ("STREAM <key> [FULL [COUNT <count>]]", "Describes a stream."),
+        ],
+    ),
 ];
