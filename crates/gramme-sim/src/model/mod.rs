@@ -17,6 +17,7 @@ mod counts;
 mod ending;
 mod sets;
 mod step;
+mod streams;
 mod world;
 
 pub use cli::{WalkArguments, run_cli};
@@ -126,6 +127,8 @@ pub enum Promise {
     CountsOnce,
     /// At the end, a set has the members that were added and that nobody who had seen them has removed.
     Members,
+    /// At the end, each entry of a stream is unread or pending in its group, unless a client has acknowledged or skipped it.
+    Delivery,
 }
 
 /// A walk that broke a promise.

@@ -24,6 +24,9 @@ impl World<'_> {
         if self.writes.len() == WRITES_MAX {
             return;
         }
+        if self.kind == Kind::Stream {
+            return self.change_stream(at, key);
+        }
         let local = self.nodes[at].live.records[key].clone();
         let held = Held { key, context: Rc::default(), past: self.past_of(&local), of_put: false };
         let member = 1 + self.rng.below(MEMBERS as u64) as i64;
@@ -60,6 +63,9 @@ fn name_of(member: i64) -> Bytes {
 
 /// Checks that all homes show the same members, and those that they should.
 pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
+    if world.kind == Kind::Stream {
+        return super::streams::check(world, key);
+    }
     let shown = |record: &Record| -> Vec<i64> {
         let members = collection::shown(record, 0);
         let names = members.iter().flat_map(|members| members.names()).filter(|name| **name != SUM);

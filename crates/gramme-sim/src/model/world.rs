@@ -50,6 +50,7 @@ pub(super) struct World<'a> {
     pub(super) sets: bool,
     /// What kind of collection these are.
     pub(super) kind: Kind,
+    pub(super) streams: super::streams::History,
     /// How many runs a number keeps; see [`gramme_core::counter`].
     pub(super) runs_kept: usize,
     /// Whether homes remove tombstones. They do in most walks.
@@ -79,7 +80,8 @@ impl<'a> World<'a> {
             clients_retry: false,
             counts: false,
             sets: false,
-            kind: [Kind::Hash, Kind::Sorted, Kind::Set, Kind::List][seed as usize % 4],
+            kind: [Kind::Hash, Kind::Sorted, Kind::Set, Kind::List, Kind::Stream][seed as usize % 5],
+            streams: super::streams::History::new(seed.is_multiple_of(2)),
             runs_kept: 0,
             reclaims: true,
             expires: false,
