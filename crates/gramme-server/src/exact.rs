@@ -4,6 +4,7 @@
 //!
 //! Invariant: [`ExactValue::decode`] returns the value that the form was made from.
 
+pub(crate) mod groups;
 mod read;
 pub(crate) mod write;
 
@@ -32,6 +33,10 @@ pub struct ExactValue<'j> {
     elements: Option<&'j RawValue>,
     encoding: Option<String>,
     last_id: Option<String>,
+    max_deleted_id: Option<String>,
+    entries_added: Option<u64>,
+    #[serde(borrow)]
+    groups: Option<&'j RawValue>,
     #[serde(default)]
     content_type: String,
     content_type_base64: Option<String>,
@@ -67,6 +72,12 @@ impl<'j> ExactValue<'j> {
     /// Whether the value names its type. If it does not, JSON text may be a collection.
     pub fn is_typed(&self) -> bool {
         self.type_name.is_some()
+    }
+
+    /// Whether the value is a stream with members that only a cluster of formats 3 stores.
+    pub(crate) fn needs_groups(&self) -> bool {
+        self.type_name.as_deref() == Some(Kind::Stream.name())
+            && (self.groups.is_some() || self.max_deleted_id.is_some() || self.entries_added.is_some())
     }
 
     pub fn has_expiry(&self) -> bool {
@@ -168,9 +179,8 @@ impl<'j> ExactValue<'j> {
             Some(other) => return Err(format!("the encoding {other:?} is unknown: use base64, or none")),
         };
         let reader = read::Reader { kind, is_base64, list_suffix };
-        let list = reader
-            .edits(elements, self.last_id.as_deref())
-            .map_err(|why| format!("the {} is malformed: {why}", kind.name()))?;
+        let list =
+            reader.edits(elements, self).map_err(|why| format!("the {} is malformed: {why}", kind.name()))?;
         Ok(Edits { kind, clears: true, list })
     }
 }

@@ -1,12 +1,12 @@
 //! Reads the elements of a collection from JSON. It builds no JSON tree and stops at the element limit, so the memory
 //! that a request takes is in proportion to its size.
 
-use super::from_base64;
+use super::{ExactValue, from_base64, groups};
 use bytes::Bytes;
 use gramme_core::codec::Writer;
-use gramme_core::collection::entries::{self, Id};
+use gramme_core::collection::entries::{Header, Id};
 use gramme_core::collection::{Edit, Kind, To, items};
-use gramme_core::limits::COLLECTION_ELEMENTS_MAX;
+use gramme_core::limits::{COLLECTION_BYTES_MAX, COLLECTION_ELEMENTS_MAX};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use std::fmt;
@@ -20,15 +20,21 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Returns one edit for each element.
-    pub(super) fn edits(&self, json: &RawValue, last_id: Option<&str>) -> Result<Vec<Edit>, String> {
-        let mut edits = Vec::new();
-        let mut add = |name: Bytes, value: Bytes| {
+    pub(super) fn edits(&self, json: &RawValue, value: &ExactValue<'_>) -> Result<Vec<Edit>, String> {
+        let (mut edits, mut name_bytes) = (Vec::new(), 0);
+        let mut add_edit = |edit: Edit| {
             if edits.len() == COLLECTION_ELEMENTS_MAX {
                 return Err(format!("a collection may have {COLLECTION_ELEMENTS_MAX} elements"));
             }
-            edits.push(Edit { name, to: To::Value(value) });
+            // The name of a group is once in the JSON, and in each of its elements.
+            name_bytes += edit.name.len() as u64;
+            if name_bytes > COLLECTION_BYTES_MAX {
+                return Err(format!("a collection may have {COLLECTION_BYTES_MAX} bytes"));
+            }
+            edits.push(edit);
             Ok(())
         };
+        let mut add = |name: Bytes, value: Bytes| add_edit(Edit { name, to: To::Value(value) });
         match self.kind {
             Kind::Hash => each_member(json, |field, value| add(self.bytes(field)?, self.bytes(value)?))?,
             Kind::Sorted => each_member(json, |member, score| add(self.bytes(member)?, score_text(score)?))?,
@@ -40,7 +46,7 @@ impl Reader {
                     add(last.insert(name).clone(), self.bytes(item)?)
                 })?;
             }
-            Kind::Stream => self.stream(json, last_id, add)?,
+            Kind::Stream => self.stream(json, value, add_edit)?,
         }
         if edits.is_empty() { Err("only a stream may be empty".to_owned()) } else { Ok(edits) }
     }
@@ -48,27 +54,36 @@ impl Reader {
     fn stream(
         &self,
         json: &RawValue,
-        last_id: Option<&str>,
-        mut add: impl FnMut(Bytes, Bytes) -> Result<(), String>,
+        value: &ExactValue<'_>,
+        mut add: impl FnMut(Edit) -> Result<(), String>,
     ) -> Result<(), String> {
-        let mut newest = None;
+        let (mut newest, mut count) = (None, 0);
         each_item(json, |(id, fields): (String, &RawValue)| {
             let id = stream_id(&id)?;
             if id <= newest.unwrap_or_default() {
                 return Err(format!("the id {id} is not greater than the one before"));
             }
-            newest = Some(id);
-            add(id.name(), self.stream_fields(fields)?)
+            (newest, count) = (Some(id), count + 1);
+            add(Edit { name: id.name(), to: To::Value(self.stream_fields(fields)?) })
         })?;
-        let last_id = last_id.map(stream_id).transpose()?.or(newest).unwrap_or_default();
+        let optional_id = |text: &Option<String>| text.as_deref().map(stream_id).transpose();
+        let removed = value.entries_added.unwrap_or(count).checked_sub(count);
+        let header = Header {
+            last_id: optional_id(&value.last_id)?.or(newest).unwrap_or_default(),
+            max_deleted: optional_id(&value.max_deleted_id)?.unwrap_or_default(),
+            removed: removed.ok_or("entries_added is below the number of entries")?,
+        };
         match newest {
-            Some(newest) if last_id < newest => Err(format!("last_id is below the id {newest}")),
-            Some(newest) if last_id == newest => Ok(()),
-            _ => add(entries::LAST, last_id.name()),
+            Some(newest) if header.last_id < newest => {
+                return Err(format!("last_id is below the id {newest}"));
+            }
+            Some(newest) if header.last_id == newest && !value.needs_groups() => {}
+            _ => add(header.put())?,
         }
+        value.groups.map_or(Ok(()), |json| groups::read(self, json, &mut add))
     }
 
-    /// Returns what [`entries::value_of`] makes of the fields, without keeping them all in a list.
+    /// Returns what [`gramme_core::collection::entries::value_of`] makes of the fields, without keeping them all in a list.
     fn stream_fields(&self, json: &RawValue) -> Result<Bytes, String> {
         let (mut value, mut count) = (Writer::new(), 0_u64);
         each_item(json, |field| {
@@ -82,7 +97,7 @@ impl Reader {
         Ok(value.into_bytes())
     }
 
-    fn bytes(&self, text: String) -> Result<Bytes, String> {
+    pub(super) fn bytes(&self, text: String) -> Result<Bytes, String> {
         if self.is_base64 { from_base64(&text) } else { Ok(text.into()) }
     }
 }
@@ -98,13 +113,13 @@ fn score_text(json: &RawValue) -> Result<Bytes, String> {
     Ok(format!("{score:?}").trim_end_matches(".0").to_owned().into())
 }
 
-fn stream_id(text: &str) -> Result<Id, String> {
+pub(super) fn stream_id(text: &str) -> Result<Id, String> {
     let parse = |(ms, number): (&str, &str)| Some(Id { ms: ms.parse().ok()?, number: number.parse().ok()? });
     text.split_once('-').and_then(parse).ok_or_else(|| "an id looks like 1700000000000-0".to_owned())
 }
 
 /// Calls `take` with each item of a JSON array.
-fn each_item<'j, T: Deserialize<'j>>(
+pub(super) fn each_item<'j, T: Deserialize<'j>>(
     json: &'j RawValue,
     take: impl FnMut(T) -> Result<(), String>,
 ) -> Result<(), String> {

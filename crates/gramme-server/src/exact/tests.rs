@@ -20,6 +20,8 @@ fn malformed_values_are_refused_with_the_reason() {
         (r#"{"type":"stream","elements":[["1-1",["f"]]]}"#, "pairs of a field and a value"),
         (r#"{"type":"stream","elements":[["2-0",["f","v"]],["1-0",["f","v"]]]}"#, "1-0 is not greater"),
         (r#"{"type":"stream","elements":[["2-0",["f","v"]]],"last_id":"1-0"}"#, "last_id is below"),
+        (r#"{"type":"stream","elements":[["2-0",["f","v"]]],"entries_added":0}"#, "entries_added is below"),
+        (r#"{"type":"stream","elements":[],"groups":[{"name":"g"}]}"#, "missing field `last_delivered_id`"),
         (r#"{"text":"1","meta":{"\u0000runs":""}}"#, "cannot name metadata"),
         (r#"{"text":"1","content_type":"a\nb"}"#, "has a line break"),
         (r#"{"text":"1","expires":"soon"}"#, "is no time"),
@@ -34,6 +36,8 @@ fn damaged_values_are_refused_or_decoded() {
     let valid = [
         r#"{"type":"zset","elements":{"a":0.1,"b":"-inf"},"expires":"2030-01-01T00:00:00.000Z"}"#,
         r#"{"type":"stream","encoding":"base64","elements":[["1-1",["/w==","AA=="]]],"last_id":"9-0"}"#,
+        r#"{"type":"stream","elements":[],"entries_added":1,"groups":[{"name":"g","last_delivered_id":"2-0",
+            "consumers":[{"name":"c","seen_ms":5}],"pending":[["2-0","c",5,1]],"late":["1-0"]}]}"#,
         r#"{"type":"string","base64":"/w==","content_type_base64":"/w==","meta_base64":[["YQ==","/w=="]]}"#,
     ]
     .map(|json| json.as_bytes().to_vec());

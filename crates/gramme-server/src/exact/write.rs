@@ -9,8 +9,9 @@ use serde::{Serialize, Serializer};
 use std::fmt::Write as _;
 
 /// A collection as JSON.
+#[derive(Clone, Copy)]
 pub(crate) struct View<'e> {
-    elements: &'e Elements,
+    pub(super) elements: &'e Elements,
     encoding: Encoding,
 }
 
@@ -33,9 +34,9 @@ impl<'e> View<'e> {
     /// Returns the view of the exact form. Control characters make it base64 too, since JSON takes six bytes for each.
     pub(crate) fn exact(elements: &'e Elements) -> View<'e> {
         let is_printable = |byte: &u8| *byte >= b' ' || b"\t\n\r".contains(byte);
-        let is_text = all_strings(elements, |bytes| {
-            bytes.iter().all(is_printable) && std::str::from_utf8(bytes).is_ok()
-        });
+        let test = |bytes: &[u8]| bytes.iter().all(is_printable) && std::str::from_utf8(bytes).is_ok();
+        let is_text = all_strings(elements, test)
+            && (elements.kind() != Kind::Stream || super::groups::names(elements).all(|name| test(&name)));
         View { elements, encoding: if is_text { Encoding::Text } else { Encoding::Base64 } }
     }
 
@@ -51,7 +52,7 @@ impl<'e> View<'e> {
         serde_json::to_vec(self).expect("all names in the view are strings").into()
     }
 
-    fn string(&self, bytes: &[u8]) -> String {
+    pub(super) fn string(&self, bytes: &[u8]) -> String {
         match self.encoding {
             Encoding::Text => String::from_utf8_lossy(bytes).into_owned(),
             Encoding::Escaped => escaped(bytes),
@@ -93,7 +94,7 @@ fn stream_entries(stream: &Elements) -> impl Iterator<Item = (entries::Id, Vec<B
     let entry = |(name, value): (&Bytes, Bytes)| {
         Some((entries::Id::of(name)?, entries::fields_of(&value).unwrap_or_default()))
     };
-    stream.iter().filter_map(entry)
+    stream.iter_from(entries::position(stream, Some(entries::Id::ZERO))).filter_map(entry)
 }
 
 /// Whether `test` holds for all strings that clients have stored in a collection.

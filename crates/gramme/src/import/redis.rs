@@ -14,6 +14,7 @@ pub(super) mod parser;
 mod report;
 mod servers;
 mod source;
+mod stream;
 mod topology;
 mod upload;
 
@@ -25,7 +26,10 @@ use copy::Value;
 use gramme_client::{Client, Listing};
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use gramme_core::collection::{entries, groups};
+use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::limits::{DATABASES, KEY_BYTES_MAX};
+use gramme_core::record::Content;
 use report::{Difference, KeyName, Report};
 use serde_json::json;
 use upload::Upload;
@@ -75,6 +79,8 @@ struct Run<'c> {
     progress: Progress,
     /// The databases whose buckets are ready for keys.
     is_open: [bool; DATABASES],
+    /// Whether the cluster uses the formats of consumer groups, once a stream has needed them.
+    takes_groups: Option<bool>,
 }
 
 impl<'c> Run<'c> {
@@ -86,6 +92,7 @@ impl<'c> Run<'c> {
             report: Report::default(),
             progress: Progress::begin(None, is_json),
             is_open: [false; DATABASES],
+            takes_groups: None,
         })
     }
 
@@ -104,8 +111,9 @@ impl<'c> Run<'c> {
     async fn store(&mut self, name: KeyName, value: Result<Value, String>) -> Result<(), Failure> {
         self.count_key();
         match key_for(&name).and_then(|key| Ok((key, value?))) {
-            Ok((key, value)) => {
+            Ok((key, mut value)) => {
                 self.open(name.database).await?;
+                self.fit_formats(&mut value).await?;
                 value.losses.iter().for_each(|loss| self.report.differs(*loss, &name));
                 self.upload.add(name, &key, Some(value), &mut self.report).await
             }
@@ -114,6 +122,24 @@ impl<'c> Run<'c> {
                 Ok(())
             }
         }
+    }
+
+    /// Leaves out the groups and counters of a stream if the cluster has not been upgraded to store them.
+    async fn fit_formats(&mut self, value: &mut Value) -> Result<(), Failure> {
+        let Content::Elements(elements) = &mut value.content else { return Ok(()) };
+        if !entries::needs_level_3(elements) {
+            return Ok(());
+        }
+        if self.takes_groups.is_none() {
+            let level = self.client.upgrade_status().await?["level"].as_u64().unwrap_or(0);
+            // A new cluster is at level 0 for a moment. It then waits for its level when it gets the row.
+            self.takes_groups = (level > 0).then_some(level >= GROUPS_FROM.into());
+        }
+        if self.takes_groups == Some(false) {
+            value.losses.extend(groups::exist_in(elements).then_some(Difference::Groups));
+            *elements = stream::without_groups(elements).into();
+        }
+        Ok(())
     }
 
     /// Deletes a key that the source does not have, if an import of the same source wrote it.

@@ -24,7 +24,8 @@ fn all_types_come_and_the_rest_is_named() {
         "{count:#}"
     );
     assert_eq!(count["reasons"], json!(["far (database 20): Gramme has only the databases 0 to 15"]));
-    assert_eq!(count["groups_keys"], json!([{ "bucket": "default", "key": "stream" }]));
+    let exported = cluster.ok(0, &["export", "default", "--format", "entries"], b"");
+    assert!(exported.contains(r#""entries_added":3,"groups":[{"name":"workers","#), "{exported}");
     assert!(count["remarks"].to_string().contains("1 key has expired"), "{count:#}");
     for (key, value) in [
         ("text", "pen"),

@@ -5,6 +5,7 @@ use super::input;
 use super::kv::{Write, answer};
 use super::output;
 use super::problem::Problem;
+use crate::exact::groups::StreamState;
 use crate::exact::write::View;
 use crate::exact::{BASE64, Data, ExactValue, JSON_BYTES_MAX, STRING};
 use crate::keys;
@@ -13,6 +14,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Response};
 use gramme_core::bucket::Mode;
 use gramme_core::collection::{self, Kind, elements_of, entries};
+use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, REQUEST_MS_MAX};
 use gramme_core::{Record, Sibling};
 use gramme_wire::Op;
@@ -31,6 +33,8 @@ pub(super) struct ExactSibling<'s> {
     members: serde_json::Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     elements: Option<View<'s>>,
+    #[serde(flatten)]
+    stream: Option<StreamState<'s>>,
 }
 
 impl ExactSibling<'_> {
@@ -41,13 +45,14 @@ impl ExactSibling<'_> {
         if sibling.is_live(now_ms) {
             members["type"] = elements.map_or(STRING, |elements| elements.kind().name()).into();
         }
-        if let Some(stream) = elements.filter(|elements| elements.kind() == Kind::Stream) {
+        let stream = elements.filter(|elements| elements.kind() == Kind::Stream);
+        if let Some(stream) = stream {
             members["last_id"] = entries::last_id(stream).to_string().into();
         }
         if view.as_ref().is_some_and(View::is_base64) {
             members["encoding"] = BASE64.into();
         }
-        ExactSibling { members, elements: view }
+        ExactSibling { members, elements: view, stream: stream.and(view).map(StreamState::new) }
     }
 }
 
@@ -77,12 +82,18 @@ pub(super) async fn put(
     }
     let (body, _room) = input::body_up_to(JSON_BYTES_MAX, service, headers, body).await?;
     let is_large = body.len() as u64 > COLLECTION_ROW_BYTES_MAX;
-    let decode = move || ExactValue::parse(&body)?.decode(crate::random::word());
+    let decode = move || {
+        let exact = ExactValue::parse(&body)?;
+        Ok::<_, String>((exact.decode(crate::random::word())?, exact.needs_groups()))
+    };
     let value = match is_large {
         true => tokio::task::spawn_blocking(decode).await.map_err(|_| Problem::overloaded())?,
         false => decode(),
     };
-    let value = value.map_err(Problem::bad_request)?;
+    let (value, needs_groups) = value.map_err(Problem::bad_request)?;
+    if needs_groups {
+        check_takes_groups(service).await?;
+    }
     let op = match value.data {
         Data::String(bytes) => Op::Set(bytes),
         Data::Collection(edits) => {
@@ -103,6 +114,15 @@ async fn check_takes_collections(service: &Service, bucket: &str) -> Result<(), 
         )));
     }
     Ok(keys::needs_numbers(service).await?)
+}
+
+pub(super) async fn check_takes_groups(service: &Service) -> Result<(), Problem> {
+    if service.reaches_level(GROUPS_FROM).await {
+        return Ok(());
+    }
+    Err(Problem::bad_request(
+        "older releases cannot read the groups and counters of a stream: once all nodes are up and run this release, run `gramme cluster upgrade`",
+    ))
 }
 
 pub(super) const HEADER: &str = "gramme-exact";

@@ -24,6 +24,7 @@ use futures_util::stream::{self, StreamExt};
 use gramme_core::backup::Rows;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::codec::decode_record;
+use gramme_core::collection::entries;
 use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms};
 use gramme_core::record::Content;
 use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, ring};
@@ -133,7 +134,7 @@ fn way_of(query: &[(String, Vec<u8>)]) -> Result<Way, Problem> {
 
 /// Joins a row as it is. If the key cannot be read before or after the join, it counts as changed.
 async fn join(service: &Service, row: Row) -> Result<Given, Problem> {
-    let (key, record, timeout_ms) = (row.key.clone(), decoded(&row).await?, time_for(&row));
+    let (key, record, timeout_ms) = (row.key.clone(), decoded(service, &row).await?, time_for(&row));
     let before = glance(service, &key, timeout_ms).await.ok();
     let call = Call::new(
         timeout_ms,
@@ -157,7 +158,7 @@ async fn join(service: &Service, row: Row) -> Result<Given, Problem> {
 
 /// Writes the values that a row shows as new ones, if the key has none. Tombstones and expired values are not written.
 async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<Given, Problem> {
-    let mut record = decoded(row).await?;
+    let mut record = decoded(service, row).await?;
     let now_ms = service.cluster.time_ms();
     record.show(now_ms);
     let values = shown(&record, service.settings_of(row.key.bucket()).await?.mode, now_ms);
@@ -180,7 +181,7 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<Give
 /// Replaces the values of a key by those that a row shows, if they differ. If the row shows no value, the key stays as
 /// it is.
 async fn write_over(service: &Service, row: &Row, run: RequestId, writes: bool) -> Result<Given, Problem> {
-    let mut record = decoded(row).await?;
+    let mut record = decoded(service, row).await?;
     let Seen { record: found, mode, now_ms } = glance(service, &row.key, time_for(row)).await?;
     record.show(now_ms);
     let (then, now) = (shown(&record, mode, now_ms), shown(&found, mode, now_ms));
@@ -211,7 +212,7 @@ async fn write_over(service: &Service, row: &Row, run: RequestId, writes: bool) 
 
 /// Makes a key what a row shows, and deletes it if the row shows nothing. A key that somebody else has written stays as it is.
 async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<Given, Problem> {
-    let (record, key) = (decoded(row).await?, &row.key);
+    let (record, key) = (decoded(service, row).await?, &row.key);
     let mode = service.settings_of(key.bucket()).await?.mode;
     let get = Get { r: Some(Level::Quorum), ..Get::new(key.clone()) };
     let got = keys::get(service, time_for(row), get).await?;
@@ -303,12 +304,17 @@ fn is_large(row: &Row) -> bool {
 }
 
 /// Decodes a large record on another thread. If the shard stood still for it, it would refuse the write that follows.
-async fn decoded(row: &Row) -> Result<Record, Problem> {
-    if !is_large(row) {
-        return checked(row);
+async fn decoded(service: &Service, row: &Row) -> Result<Record, Problem> {
+    let record = if is_large(row) {
+        let row = row.clone();
+        tokio::task::spawn_blocking(move || checked(&row)).await.map_err(|_| Problem::overloaded())??
+    } else {
+        checked(row)?
+    };
+    if record.siblings().iter().filter_map(collection::elements_of).any(|all| entries::needs_level_3(all)) {
+        super::exact::check_takes_groups(service).await?;
     }
-    let row = row.clone();
-    tokio::task::spawn_blocking(move || checked(&row)).await.map_err(|_| Problem::overloaded())?
+    Ok(record)
 }
 
 fn checked(row: &Row) -> Result<Record, Problem> {

@@ -7,7 +7,7 @@ use crate::keys::readable;
 use bytes::Bytes;
 use gramme_core::backup::write_row;
 use gramme_core::codec::{Writer, encode_record};
-use gramme_core::collection::{Edit, Elements, Kind, To, entries, items};
+use gramme_core::collection::{Edit, Elements, Kind, To, items};
 use gramme_core::limits::VALUE_BYTES_MAX;
 use gramme_core::record::{Content, Sibling, checksum};
 use gramme_core::{Clock, Dot, Incarnation, Key, NodeId, Record, RequestId, Stamp};
@@ -21,20 +21,6 @@ pub(super) struct Value {
     pub(super) ttl_ms: Option<u64>,
     /// What the key has at the source and cannot have here.
     pub(super) losses: Vec<Difference>,
-}
-
-/// What a stream has besides its entries.
-#[derive(Clone, Copy)]
-pub(super) struct StreamState {
-    last_id: entries::Id,
-    pub(super) has_groups: bool,
-}
-
-impl StreamState {
-    pub(super) fn from_xinfo(info: &Answer) -> Option<StreamState> {
-        let last_id = entry_id(info.field("last-generated-id")?.clone())?;
-        Some(StreamState { last_id, has_groups: info.field("groups")?.number()? > 0 })
-    }
 }
 
 pub(super) const TOO_LARGE: &str = "it is larger than a key of Gramme can be";
@@ -56,14 +42,11 @@ pub(super) fn reads<'k>(kind: &[u8], key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
     })
 }
 
-/// Makes the content of a key. `Ok(None)` if the key is gone meanwhile. The error says why it cannot be brought.
-pub(super) fn content(
-    kind: &[u8],
-    answer: Answer,
-    stream: Option<StreamState>,
-) -> Result<Option<Content>, String> {
+/// Makes the content of a key. `Ok(None)` if the key is gone meanwhile. The error says why it cannot be brought. `info` is what
+/// XINFO says of a stream.
+pub(super) fn content(kind: &[u8], answer: Answer, info: &Answer) -> Result<Option<Content>, String> {
     let malformed = || "its value does not come as Redis sends one".to_owned();
-    let (kind, pairs) = match kind {
+    let (kind, edits) = match kind {
         b"string" => {
             return match answer {
                 Answer::Nothing => Ok(None),
@@ -74,23 +57,20 @@ pub(super) fn content(
                 _ => Err(malformed()),
             };
         }
-        b"stream" => (
-            Kind::Stream,
-            stream.and_then(|state| stream_elements(answer, state.last_id)).ok_or_else(malformed)?,
-        ),
+        b"stream" => (Kind::Stream, super::stream::edits(info, answer).ok_or_else(malformed)?),
         other => {
             let texts = answer.texts().ok_or_else(malformed)?;
-            match other {
+            let (kind, pairs) = match other {
                 b"hash" => (Kind::Hash, in_pairs(texts)),
                 b"zset" => (Kind::Sorted, in_pairs(texts).into_iter().map(scored).collect()),
                 b"set" => (Kind::Set, texts.into_iter().map(|member| (member, Bytes::new())).collect()),
                 _ => (Kind::List, list(texts)),
-            }
+            };
+            (kind, pairs.into_iter().map(|(name, value)| Edit { name, to: To::Value(value) }).collect())
         }
     };
     let mut elements = Elements::new(kind);
-    for (name, value) in pairs {
-        let edit = Edit { name, to: To::Value(value) };
+    for edit in edits {
         elements.edit(&edit, Dot::default(), Stamp::default(), None).map_err(|_| malformed())?;
     }
     elements.check_size()?;
@@ -116,25 +96,6 @@ fn list(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
         (name, item)
     };
     texts.into_iter().map(named).collect()
-}
-
-/// Returns the entries of a stream. If none of them has the last id, the stream keeps it in an element of its own, as after XDEL.
-fn stream_elements(answer: Answer, last_id: entries::Id) -> Option<Vec<(Bytes, Bytes)>> {
-    let entry = |entry: Answer| {
-        let [id, fields] = <[Answer; 2]>::try_from(entry.list()?).ok()?;
-        Some((entry_id(id)?.name(), entries::value_of(&fields.texts()?)))
-    };
-    let mut elements: Vec<_> = answer.list()?.into_iter().map(entry).collect::<Option<_>>()?;
-    if elements.last().is_none_or(|(name, _)| *name < last_id.name()) {
-        elements.push((entries::LAST, last_id.name()));
-    }
-    Some(elements)
-}
-
-fn entry_id(id: Answer) -> Option<entries::Id> {
-    let id = id.text()?;
-    let (ms, number) = std::str::from_utf8(&id).ok()?.split_once('-')?;
-    Some(entries::Id { ms: ms.parse().ok()?, number: number.parse().ok()? })
 }
 
 /// Returns the row of a key. `number` differs for all rows of a run. Without a value, the cluster deletes the key.

@@ -3,7 +3,7 @@
 //!
 //! Keys that a dump lacks stay: it may be one of several, as those of a Redis Cluster are.
 
-use super::copy::{self, StreamState, Value};
+use super::copy::{self, Value};
 use super::report::{Difference, KeyName};
 use super::source::{Answer, Source};
 use super::{Options, Run};
@@ -126,7 +126,7 @@ struct Dumped {
     kind: Bytes,
     expires_ms: Option<u64>,
     has_field_ttls: bool,
-    stream: Option<StreamState>,
+    stream: Answer,
     content: Answer,
 }
 
@@ -175,7 +175,7 @@ impl Dumped {
             kind: kind.text()?,
             expires_ms: expires_ms.number().map(|at| at.max(0) as u64),
             has_field_ttls: has_field_ttls.number()? != 0,
-            stream: StreamState::from_xinfo(&stream),
+            stream,
             content,
         })
     }
@@ -190,11 +190,8 @@ impl Dumped {
         if let Answer::Refused(why) = self.content {
             return Err(why);
         }
-        let has_groups = self.stream.is_some_and(|stream| stream.has_groups);
-        let losses =
-            [self.has_field_ttls.then_some(Difference::FieldTtls), has_groups.then_some(Difference::Groups)];
-        let losses = losses.into_iter().flatten().collect();
-        let content = copy::content(&self.kind, self.content, self.stream)?;
+        let losses = Vec::from_iter(self.has_field_ttls.then_some(Difference::FieldTtls));
+        let content = copy::content(&self.kind, self.content, &self.stream)?;
         Ok(content.map(|content| Value { content, read_ms: now_ms, ttl_ms, losses }))
     }
 }

@@ -1,9 +1,10 @@
 //! Reads keys from one server. Each key gets an outcome, so no refusal is lost.
 
-use super::copy::{self, StreamState, Value};
+use super::copy::{self, Value};
 use super::keyspace::FieldTtls;
 use super::report::Difference;
 use super::source::{Answer, Command, Source};
+use super::stream;
 use super::topology::Redirect;
 use crate::clock::now_ms;
 use crate::failure::Failure;
@@ -70,11 +71,11 @@ impl Typed {
             Some(_) => return Err(Missing::unexpected(&content, b"to read it")),
             None => {}
         }
-        let stream = (self.kind == "stream")
-            .then(|| StreamState::from_xinfo(&info).ok_or_else(|| Missing::unexpected(&info, b"XINFO")))
-            .transpose()?;
-        let content = copy::content(&self.kind, content, stream).map_err(Missing::Failed)?;
-        let losses = Vec::from_iter(stream.filter(|stream| stream.has_groups).map(|_| Difference::Groups));
+        if self.kind == "stream" && info.field("last-generated-id").is_none() {
+            return Err(Missing::unexpected(&info, b"XINFO"));
+        }
+        let content = copy::content(&self.kind, content, &info).map_err(Missing::Failed)?;
+        let losses = Vec::from_iter(stream::omits_groups(&info).then_some(Difference::Groups));
         Ok(Value { content: content.ok_or(Missing::Gone)?, read_ms, ttl_ms, losses })
     }
 }
@@ -129,10 +130,33 @@ impl Fetcher<'_> {
                 None => key.value(exec, read_ms),
             });
         }
+        self.add_groups(keys, &mut values).await?;
         if self.field_ttls != FieldTtls::Absent {
             self.find_field_ttls(keys, &mut values).await?;
         }
         Ok(values)
+    }
+
+    /// Reads the streams that have consumer groups again, with one command that shows entries and groups at the same moment. A stream
+    /// stays without its groups if the server has no such command, or if they are too large together.
+    async fn add_groups(
+        &mut self,
+        keys: &[Typed],
+        values: &mut [Result<Value, Missing>],
+    ) -> Result<(), Failure> {
+        for (key, value) in keys.iter().zip(values) {
+            let Some(value) = value.as_mut().ok().filter(|value| value.losses == [Difference::Groups]) else {
+                continue;
+            };
+            let command: Command<'_> = vec![b"XINFO", b"STREAM", &key.key, b"FULL", b"COUNT", b"0"];
+            for info in self.ask_groups(&[vec![command]]).await?.into_iter().flatten() {
+                let entries = info.field("entries").cloned().unwrap_or(Answer::Nothing);
+                if let Ok(Some(content)) = copy::content(&key.kind, entries, &info) {
+                    (value.content, value.losses) = (content, Vec::new());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Marks the hashes that have a field that expires.

@@ -9,17 +9,21 @@
 //! nothing    the end of a whole dump
 //! ```
 
+mod stream;
+
 use super::copy::TOO_LARGE;
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use gramme_core::limits::COLLECTION_BYTES_MAX;
 use librdb::{
-    DataType, KeyInfo, Parser, RdbError, RdbHandlers, Result, StreamGroupMeta, StreamId, StreamMeta,
+    DataType, KeyInfo, Parser, RdbError, RdbHandlers, Result, StreamConsumerMeta, StreamGroupMeta, StreamId,
+    StreamMeta, StreamPendingEntry,
 };
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
+use stream::StreamInfo;
 
 pub(crate) fn parse(dump: &Path) -> std::result::Result<(), Failure> {
     let parent = BufWriter::new(File::from(io::stdin().as_fd().try_clone_to_owned()?));
@@ -57,9 +61,7 @@ struct ParsedKey {
     /// The fields so far of a stream's entry.
     entry: Parts,
     has_expiring_fields: bool,
-    /// The last id of a stream, and the number of its consumer groups.
-    last_id: String,
-    groups: u64,
+    stream: StreamInfo,
 }
 
 /// The parts of a list in RESP.
@@ -74,6 +76,23 @@ impl Parts {
     fn text(&mut self, text: &[u8]) {
         if !self.is_too_large() {
             self.encoded.extend([format!("${}\r\n", text.len()).as_bytes(), text, b"\r\n"].concat());
+            self.count += 1;
+        }
+    }
+
+    /// Adds the name of a field. The caller adds its value.
+    fn name(&mut self, name: &str) -> &mut Parts {
+        self.text(name.as_bytes());
+        self
+    }
+
+    fn id(&mut self, id: &StreamId) {
+        self.text(format!("{}-{}", id.ms, id.seq).as_bytes());
+    }
+
+    fn number(&mut self, number: i64) {
+        if !self.is_too_large() {
+            self.encoded.extend(format!(":{number}\r\n").as_bytes());
             self.count += 1;
         }
     }
@@ -102,7 +121,7 @@ impl Keys {
     }
 
     fn send_key(&mut self) -> io::Result<()> {
-        let ParsedKey { name, kind, expires_ms, parts, has_expiring_fields, last_id, groups, .. } =
+        let ParsedKey { name, kind, expires_ms, parts, has_expiring_fields, stream, .. } =
             std::mem::take(&mut self.key);
         let (parent, mut names) = (&mut self.parent, Parts::default());
         names.text(&name);
@@ -114,11 +133,15 @@ impl Keys {
             None => parent.write_all(NOTHING)?,
         }
         write!(parent, ":{}\r\n", u8::from(has_expiring_fields))?;
-        write!(parent, "*4\r\n+last-generated-id\r\n+{last_id}\r\n+groups\r\n:{groups}\r\n")?;
-        let is_string = kind == b"string";
-        if parts.is_too_large() || is_string && parts.encoded.len() > COLLECTION_BYTES_MAX as usize {
-            return write!(parent, "-{TOO_LARGE}\r\n");
+        let (is_string, info) = (kind == b"string", stream.finish());
+        if parts.is_too_large()
+            || info.is_too_large()
+            || is_string && parts.encoded.len() > COLLECTION_BYTES_MAX as usize
+        {
+            return write!(parent, "*0\r\n-{TOO_LARGE}\r\n");
         }
+        write!(parent, "*{}\r\n", info.count)?;
+        parent.write_all(&info.encoded)?;
         if !is_string {
             write!(parent, "*{}\r\n", parts.count)?;
         }
@@ -185,7 +208,7 @@ impl RdbHandlers for Keys {
         self.key.entry.text(value);
         if left == 0 {
             let mut entry = Parts::default();
-            entry.text(format!("{}-{}", id.ms, id.seq).as_bytes());
+            entry.id(id);
             entry.list(&std::mem::take(&mut self.key.entry));
             self.key.parts.list(&entry);
         }
@@ -193,12 +216,27 @@ impl RdbHandlers for Keys {
     }
 
     fn handle_stream_metadata(&mut self, meta: &StreamMeta) -> Result<()> {
-        self.key.last_id = format!("{}-{}", meta.last_id.ms, meta.last_id.seq);
+        self.key.stream.set_counters(meta);
         Ok(())
     }
 
-    fn handle_stream_new_cgroup(&mut self, _: &[u8], _: &StreamGroupMeta) -> Result<()> {
-        self.key.groups += 1;
+    fn handle_stream_new_cgroup(&mut self, name: &[u8], meta: &StreamGroupMeta) -> Result<()> {
+        self.key.stream.begin_group(name, meta);
+        Ok(())
+    }
+
+    fn handle_stream_cgroup_pending_entry(&mut self, entry: &StreamPendingEntry) -> Result<()> {
+        self.key.stream.add_pending(entry);
+        Ok(())
+    }
+
+    fn handle_stream_new_consumer(&mut self, name: &[u8], meta: &StreamConsumerMeta) -> Result<()> {
+        self.key.stream.begin_consumer(name, meta);
+        Ok(())
+    }
+
+    fn handle_stream_consumer_pending_entry(&mut self, id: &StreamId) -> Result<()> {
+        self.key.stream.assign(id);
         Ok(())
     }
 

@@ -90,7 +90,9 @@ impl Difference {
             Difference::Extra => "delete them here; if they came from another address, name it with --from",
             Difference::Emptied => "if it was emptied on purpose, add --allow-empty to delete them",
             Difference::FieldTtls => "Gramme expires only whole keys: give such fields keys of their own",
-            Difference::Groups => "Gramme has no consumer groups: use XREAD, or a list with BLMOVE",
+            Difference::Groups => {
+                "groups need `gramme cluster upgrade`, and XINFO STREAM FULL at the source or a dump of it"
+            }
         }
     }
 }

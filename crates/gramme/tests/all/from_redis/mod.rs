@@ -124,16 +124,26 @@ fn keys_that_are_too_large_are_named_and_the_others_come() {
 }
 
 #[test]
-fn streams_keep_their_last_id_from_a_server_and_from_its_dump() {
+fn streams_keep_their_last_id_and_their_groups_from_a_server_and_from_its_dump() {
     let mut redis = Redis::start(&[]);
     redis.client.run("XADD cut 5-0 f 1; XADD cut 9-0 f 2; XDEL cut 9-0; XADD empty MAXLEN 0 9-0 f 1");
-    redis.client.run("XGROUP CREATE new workers $ MKSTREAM; SAVE");
+    redis
+        .client
+        .run("XGROUP CREATE new workers $ MKSTREAM; XADD jobs 1 f 1; XADD jobs 2 f 2; XADD jobs 3 f 3");
+    redis
+        .client
+        .run("XGROUP CREATE jobs a 0; XGROUP CREATE jobs b $; XREADGROUP GROUP a bob COUNT 2 STREAMS jobs >");
+    redis.client.run("XCLAIM jobs a ann 0 2; XDEL jobs 1; SAVE");
     let (url, dump) = (format!("{}/0", redis.url()), redis.dir.path().join("dump.rdb"));
     for source in [&*url, dump.to_str().unwrap()] {
         let gramme = Local::start(1);
-        assert_eq!(keys(&import(&gramme, &[source], 1)["groups_keys"]), ["new"]);
-        assert_eq!(import(&gramme, &[&url, "--accept", "groups"], 0)["same"], 3);
+        import(&gramme, &[source], 0);
+        assert_eq!(import(&gramme, &[&url, "--accept", "groups"], 0)["same"], 4);
         let mut here = connect(&gramme, 0);
+        for question in ["XINFO GROUPS new", "XINFO GROUPS jobs", "XPENDING jobs a"] {
+            assert_eq!(here.ask(question), redis.client.ask(question), "{question}");
+        }
+        assert_eq!(here.ask("XPENDING jobs a - + 1 ann")[0][3], 2);
         for (stream, length) in [("cut", 1), ("empty", 0)] {
             assert_eq!(here.ask(&format!("XLEN {stream}")), length);
             assert!(here.text(&format!("XADD {stream} 6-0 f 3")).contains("equal or smaller"));

@@ -53,6 +53,10 @@ function factsOf(version, at) {
     ['Type', shown(isCollection(at) ? TYPES[seen.type] || seen.type : version.content_type || 'none given')],
     ['Expires', version.expires ? day(version.expires) : 'never'],
     ...Object.entries(version.meta).map(([title, text]) => [named(title), shown(text)]),
+    ...(isCollection(at) ? seen.groups : []).map((group) => [
+      named(`Group ${group.name}`),
+      `consumers: ${group.consumers.length}, pending: ${group.pending.length}, delivered up to ${group.last_delivered_id}`,
+    ]),
   ];
   return styled('dl', 'facts', ...facts.map(([title, value]) => made('div', made('dt', title), made('dd', value))));
 }

@@ -22,6 +22,14 @@ async function withHeaders(place, versions, isWritable) {
   return versions.map((version) => ({ ...version, headers: exact.get(version.id) || attributes.headers(version) }));
 }
 
+/** Returns the consumer groups of a stream. Only the exact form has them. */
+async function groupsOf(place) {
+  const { json } = await session.send(path('kv', place), { headers: { 'gramme-exact': '1' } });
+  const stream = json.siblings.find(({ groups }) => groups);
+  const title = (name) => (stream.encoding ? new TextDecoder().decode(unpacked(name)) : name);
+  return stream ? stream.groups.map((group) => ({ ...group, name: title(group.name) })) : [];
+}
+
 const isNewer = (a, b) => (a.time < b.time ? 1 : a.time > b.time ? -1 : 0);
 
 /** Reads a key: its versions, the newest first, and how the answer came to be. With `min`, the answer has seen that context. */
@@ -43,6 +51,7 @@ export async function read(place, min) {
     shown,
     // Only the version that readers get can be a collection.
     type: told.get('gramme-type'),
+    groups: told.get('gramme-type') === 'stream' ? await groupsOf(place) : [],
     canChoose,
     versions: await withHeaders(place, values, shown > 1),
     deletes: all.filter((version) => version.deleted),

@@ -40,12 +40,20 @@ fn sorted_set() -> impl Strategy<Value = Vec<Command>> {
     vec(member, 1..6).prop_map(|members| vec![("ZADD", members.concat())])
 }
 
-/// A stream that may have lost its last entries, or all.
+/// A stream that may have lost its last entries, or all, and may have a group with a pending entry.
 fn stream() -> impl Strategy<Value = Vec<Command>> {
-    (btree_map((1..u64::MAX / 2, any::<u64>()), pairs(), 1..3), 0..3_usize).prop_map(|(entries, deleted)| {
+    let entries = btree_map((1..u64::MAX / 2, any::<u64>()), pairs(), 1..3);
+    (entries, 0..3_usize, vec([bytes(), bytes()], 0..2)).prop_map(|(entries, deleted, groups)| {
         let id = |(ms, sequence): &(u64, u64)| format!("{ms}-{sequence}").into_bytes();
         let adds = entries.iter().map(|(at, fields)| ("XADD", [vec![id(at)], fields.clone()].concat()));
-        adds.chain(entries.keys().rev().take(deleted).map(|at| ("XDEL", vec![id(at)]))).collect()
+        let first = entries.keys().map(id).next().unwrap();
+        let groups = groups.into_iter().flat_map(|[group, consumer]| {
+            let claim = vec![group.clone(), consumer, number(0), first.clone(), "FORCE".into()];
+            [("XGROUP CREATE", vec![group, first.clone()]), ("XCLAIM", claim)]
+        });
+        adds.chain(groups)
+            .chain(entries.keys().rev().take(deleted).map(|at| ("XDEL", vec![id(at)])))
+            .collect()
     })
 }
 
@@ -82,7 +90,9 @@ fn keys() -> Keys {
 }
 
 fn call(redis: &mut Redis, key: &[u8], (name, arguments): &Command) -> String {
-    redis.call(&[&[Vec::from(*name), key.to_vec()], &arguments[..]].concat())
+    redis.call(
+        &name.split(' ').map(Vec::from).chain([key.to_vec()]).chain(arguments.clone()).collect::<Vec<_>>(),
+    )
 }
 
 /// Returns the type, expiry and content of each key.
@@ -99,7 +109,7 @@ fn read_all(cluster: &Local, node: u16, database: u8, keys: &Keys) -> Vec<[Strin
             "+set" => ask("SMEMBERS", &[]),
             "+zset" => ask("ZRANGE", &["0", "-1", "WITHSCORES"]),
             "+list" => ask("LRANGE", &["0", "-1"]),
-            "+stream" => ask("XRANGE", &["-", "+"]),
+            "+stream" => ask("XINFO STREAM", &["FULL"]),
             other => panic!("{} has the type {other}", key.escape_ascii()),
         };
         [kind, ask("PEXPIRETIME", &[]), content]
@@ -145,7 +155,12 @@ fn keys_of_every_type_come_back_equal_through_export_and_through_backup() {
     let expected = read_all(&source, 1, 0, &keys);
     let (values, siblings) = (exported(&source, "default"), exported(&source, "carts"));
     assert_eq!(expected.iter().map(|[kind, ..]| kind).collect::<BTreeSet<_>>().len(), 6);
-    assert!(expected.iter().any(|[kind, _, content]| kind == "+stream" && content == "[]"));
+    for part in ["[length :0 ", " pel-count :1 "] {
+        assert!(
+            expected.iter().any(|[kind, _, content]| kind == "+stream" && content.contains(part)),
+            "{part}"
+        );
+    }
     assert!(siblings.iter().any(|key| key.contains("meta_base64") && key.contains("content_type_base64")));
 
     let path = |name: &str| source.place.path().join(name).to_str().unwrap().to_string();

@@ -1,0 +1,85 @@
+//! Turns what XINFO STREAM says of a stream into its elements: the header, the entries, and with FULL the consumer groups.
+
+use super::source::Answer;
+use bytes::Bytes;
+use gramme_core::collection::entries::{self, Header, Id};
+use gramme_core::collection::groups::{Consumer, Group, Pending};
+use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_core::{Dot, Stamp};
+
+/// Returns the elements of a stream with these entries. Servers before Redis 7 leave out the counters.
+pub(super) fn edits(info: &Answer, entries: Answer) -> Option<Vec<Edit>> {
+    let entry = |entry: Answer| {
+        let [id, fields] = <[Answer; 2]>::try_from(entry.list()?).ok()?;
+        Some(Edit { name: parse_id(&id)?.name(), to: To::Value(entries::value_of(&fields.texts()?)) })
+    };
+    let mut edits: Vec<Edit> = entries.list()?.into_iter().map(entry).collect::<Option<_>>()?;
+    let header = Header {
+        last_id: parse_id(info.field("last-generated-id")?)?,
+        max_deleted: info.field("max-deleted-entry-id").and_then(parse_id).unwrap_or_default(),
+        removed: natural(info.field("entries-added")).unwrap_or(0).saturating_sub(edits.len() as u64),
+    };
+    let groups = items(info.field("groups")?).unwrap_or_default();
+    let ends_with_last_id = edits.last().is_some_and(|last| last.name == header.last_id.name());
+    if !ends_with_last_id || header.has_counters() || !groups.is_empty() {
+        edits.push(header.put());
+    }
+    groups.iter().try_for_each(|group| add_group(group, &mut edits))?;
+    Some(edits)
+}
+
+/// Whether a reply without FULL counts any groups.
+pub(super) fn omits_groups(info: &Answer) -> bool {
+    natural(info.field("groups")).is_some_and(|count| count > 0)
+}
+
+fn add_group(info: &Answer, edits: &mut Vec<Edit>) -> Option<()> {
+    let (name, position) = (text(info.field("name")?)?, parse_id(info.field("last-delivered-id")?)?);
+    let group = Group { name, position, entries_read: natural(info.field("entries-read")), epoch: 0 };
+    edits.push(group.put());
+    for consumer in items(info.field("consumers")?)? {
+        // Before Redis 7.2 a consumer has only one time, and a dump of it gives that for both.
+        let seen = consumer.field("seen-time");
+        let [seen_ms, active_ms] = [seen, consumer.field("active-time").or(seen)].map(natural);
+        let times = Consumer { seen_ms: seen_ms.unwrap_or(0), active_ms };
+        edits.push(group.set_consumer(&text(consumer.field("name")?)?, Some(times)));
+    }
+    for pending in items(info.field("pending")?)? {
+        let [id, consumer, delivered_ms, deliveries] = items(pending)? else { return None };
+        let [delivered_ms, deliveries] = [delivered_ms, deliveries].map(|it| natural(Some(it)).unwrap_or(0));
+        let pending = Pending { consumer: text(consumer)?, delivered_ms, deliveries };
+        edits.push(group.set_pending(parse_id(id)?, Some(&pending)));
+    }
+    Some(())
+}
+
+/// Returns the stream as a cluster of formats 2 stores it: without counters and groups.
+pub(super) fn without_groups(stream: &Elements) -> Elements {
+    let header = Header { last_id: entries::last_id(stream), ..Header::default() };
+    let all = stream.iter_from(entries::position(stream, Some(Id::ZERO)));
+    let all = all.map(|(name, value)| Edit { name: name.clone(), to: To::Value(value) });
+    let mut plain = Elements::new(Kind::Stream);
+    for edit in all.chain((!stream.contains(&header.last_id.name())).then(|| header.put())) {
+        plain.edit(&edit, Dot::default(), Stamp::default(), None).expect("only additions can fail");
+    }
+    plain
+}
+
+fn items(answer: &Answer) -> Option<&[Answer]> {
+    if let Answer::List(items) = answer { Some(items) } else { None }
+}
+
+fn text(answer: &Answer) -> Option<Bytes> {
+    answer.clone().text()
+}
+
+/// Redis has -1 or null for a number that it does not know.
+fn natural(answer: Option<&Answer>) -> Option<u64> {
+    answer?.number()?.try_into().ok()
+}
+
+fn parse_id(answer: &Answer) -> Option<Id> {
+    let id = text(answer)?;
+    let (ms, number) = std::str::from_utf8(&id).ok()?.split_once('-')?;
+    Some(Id { ms: ms.parse().ok()?, number: number.parse().ok()? })
+}
