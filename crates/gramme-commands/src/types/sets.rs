@@ -15,6 +15,11 @@ fn members(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
     draft.members(at, Kind::Set).map_err(unchanged)
 }
 
+/// RESP3 has a type for sets.
+fn set_reply(members: impl IntoIterator<Item = Bytes>) -> Reply {
+    Reply::Set(members.into_iter().map(Reply::Value).collect())
+}
+
 fn added(names: impl Iterator<Item = Bytes>) -> Vec<Edit> {
     names.map(|name| Edit { name, to: To::Value(Bytes::new()) }).collect()
 }
@@ -43,7 +48,7 @@ pub(crate) fn smembers(_: &[Bytes]) -> Result<Action, Reply> {
     Ok(look(|draft| {
         let members = members(draft, 0)?;
         draft.budget.visit(members.len())?;
-        Ok(Reply::values(members.names().cloned()))
+        Ok(set_reply(members.names().cloned()))
     }))
 }
 
@@ -89,7 +94,7 @@ pub(crate) fn spop(args: &[Bytes]) -> Result<Action, Reply> {
             let relies = ReliesOn::Named.if_found(taken.len(), count.unwrap_or(1) as usize);
             draft.edit_members(0, Kind::Set, list, relies).map_err(unchanged)?;
         }
-        Ok(one_or_all(taken, count.is_some()))
+        Ok(if count.is_some() { set_reply(taken) } else { one_or_all(taken, false) })
     }))
 }
 
@@ -166,7 +171,7 @@ fn sets(draft: &Draft<'_>, from: usize) -> Result<Vec<Arc<Elements>>, Reply> {
 }
 
 fn joined(join: Join) -> Action {
-    look(move |draft| Ok(Reply::values(join(&draft.budget, &sets(draft, 0)?)?)))
+    look(move |draft| Ok(set_reply(join(&draft.budget, &sets(draft, 0)?)?)))
 }
 
 /// `SMOVE source destination member`.
