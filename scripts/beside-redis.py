@@ -6,7 +6,8 @@
     scripts/beside-redis.py --self         redis-server beside itself: what differs then is this program's fault
 
 One client, one node; RESP 2 and 3; commands alone, in transactions and in scripts. Of a difference it shows the fewest commands that
-lead to it. It leaves out commands that one of the servers does not have. Afterwards it sends streams of random bytes to Gramme alone.
+lead to it. It leaves out commands that one of the servers does not have. Then both servers call the libraries of scripts with the
+same random input, and Gramme alone gets streams of random bytes.
 It succeeds if no answer differs but as docs/redis.md says, and the node still answers and has not grown. It starts both servers itself,
 in a directory that it removes. Needs redis-server; GRAMME lines the program (target/release/gramme).
 """
@@ -18,6 +19,7 @@ import sys
 import tempfile
 
 from beside_redis.compare import choose, compare
+from beside_redis.libraries import compare_libraries
 from beside_redis.servers import start_gramme, start_redis, wait_for
 from beside_redis.streams import scatter
 
@@ -48,6 +50,8 @@ def main():
             has_log = False
             sys.exit("no command is left")
         is_well = compare(ports, lines, chosen.commands, random.Random(chosen.seed), chosen.shows)
+        if not chosen.only:
+            is_well &= compare_libraries(ports, chosen.commands // 10, random.Random(chosen.seed))
         if not chosen.self:
             is_well &= scatter(port, other, lines, chosen.streams, random.Random(chosen.seed))
     finally:

@@ -73,8 +73,9 @@ impl Script {
             Script::Transfer => {
                 "local balance = tonumber(redis.call('GET', KEYS[1]) or '0') \
                  if balance - tonumber(ARGV[1]) < -10 then return 0 end \
-                 redis.call('DECRBY', KEYS[1], ARGV[1]) \
-                 redis.call('INCRBY', KEYS[2], ARGV[1]) \
+                 local order = cmsgpack.unpack(cmsgpack.pack({to = KEYS[2], amount = tonumber(ARGV[1])})) \
+                 redis.call('DECRBY', KEYS[1], (struct.unpack('>i', struct.pack('>i', ARGV[1])))) \
+                 redis.call('INCRBY', order.to, order.amount) \
                  return 1"
             }
             Script::Audit => {
@@ -95,11 +96,11 @@ impl Script {
                  if not id then return false end \
                  local data = redis.call('HGET', ARGV[1] .. id, 'data') \
                  redis.call('DEL', ARGV[1] .. id) \
-                 return {id, data}"
+                 return cjson.decode(cjson.encode({id, data}))"
             }
             Script::Follow => {
                 "local value = redis.call('GET', KEYS[1]) or '0' \
-                 return redis.call('GETSET', ARGV[1] .. (string.byte(value, -1) % 3), ARGV[2])"
+                 return redis.call('GETSET', ARGV[1] .. (bit.band(value:match('.$'):byte(), 255) % 3), ARGV[2])"
             }
             Script::ReadThenSet => {
                 "local value = redis.call('GET', KEYS[1]) \
