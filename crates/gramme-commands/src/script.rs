@@ -74,6 +74,21 @@ pub fn parse(
     Ok(KeyCommand::new(declared, Action::Run { looks: Looks::Anything, access, run }))
 }
 
+/// Checks that a script compiles. Returns `None` if the timer is up first. The error is the reply for the client.
+pub fn compile(text: &Text, timer: Timer) -> Option<Result<(), Reply>> {
+    let body = match shebang::split(&text.source) {
+        Ok((_, body)) => body,
+        Err(refusal) => return Some(Err(refusal)),
+    };
+    let script = Script { text: body, name: text.name.clone(), keys: Vec::new(), arguments: Vec::new() };
+    match lua::compile(&script, timer) {
+        Ok(Reply::Ok) => Some(Ok(())),
+        Ok(refusal) => Some(Err(refusal)),
+        Err(Abort::Time) => None,
+        Err(abort) => Some(Err(abort.reply(0))),
+    }
+}
+
 /// Runs a script once. If it is aborted, the draft is left as it was.
 fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
     let (limits, seed) = (draft.script_limits, draft.random());

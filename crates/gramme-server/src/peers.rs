@@ -19,6 +19,7 @@ mod meet;
 mod presence;
 mod relay;
 mod roster;
+mod scripts;
 
 pub(crate) use cluster_state::ClusterState;
 pub(crate) use deliveries::Delivery;
@@ -199,6 +200,9 @@ impl Peers {
         let is_preferred = dialer < self.cluster.hello.node.max(peer.node);
         let connection = self.links.add(peer.node, peer.features, is_preferred);
         tokio::task::spawn_local(connection::write_for_ever(connection.clone(), writer));
+        if self.shard == 0 {
+            self.relay.compare_scripts(&connection);
+        }
         let ended = tokio::select! {
             biased;
             () = connection.severed() => Ok(()),

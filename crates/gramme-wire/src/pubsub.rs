@@ -1,9 +1,10 @@
-//! What nodes tell each other for Redis clients: what is published on channels, and which elements are on their way to a client.
-//! Byte table: `docs/format/wire.md`.
+//! What nodes tell each other for Redis clients: what is published on channels, which elements are on their way to a client, and
+//! which scripts are loaded. Byte table: `docs/format/wire.md`.
 //!
 //! These frames have a kind of their own. A node of a release that does not know the kind skips them.
 
 use crate::frame::{Kind, WireError};
+use crate::hello::{COMMANDS, PUBSUB};
 use crate::outgoing::{FrameWriter, Outgoing};
 use bytes::Bytes;
 use gramme_core::codec::Reader;
@@ -38,9 +39,31 @@ pub enum PubSub {
     Taken { number: u64, key: Key, kind: collection::Kind, elements: Vec<(Bytes, Bytes)> },
     /// Nothing is left to put back.
     Delivered { number: u64 },
+    /// A client has sent SCRIPT LOAD. The answer is `Received`.
+    LoadScript { number: u64, source: Bytes },
+    /// A client has sent SCRIPT FLUSH. The answer is `Received`.
+    FlushScripts { number: u64 },
+    /// The sender lacks the scripts with these names. The answer is `Scripts`.
+    FindScripts { number: u64, names: Vec<Bytes> },
+    /// The texts of some of them.
+    Scripts { number: u64, sources: Vec<Bytes> },
+    /// If the receiver's loaded scripts have another digest, it sends a `LoadScript` for each.
+    CompareScripts { number: u64, digest: u64 },
 }
 
 impl PubSub {
+    /// Returns the features that a peer needs to read the frame.
+    pub fn wants(&self) -> u64 {
+        match self {
+            PubSub::LoadScript { .. }
+            | PubSub::FlushScripts { .. }
+            | PubSub::FindScripts { .. }
+            | PubSub::Scripts { .. }
+            | PubSub::CompareScripts { .. } => PUBSUB | COMMANDS,
+            _ => PUBSUB,
+        }
+    }
+
     /// Appends the whole frame; large values are shared. `Err(TooLarge)` appends nothing.
     pub fn queue(&self, out: &mut Outgoing) -> Result<(), WireError> {
         out.put_frame(Kind::PubSub, |w| self.write(w))
@@ -61,8 +84,7 @@ impl PubSub {
             PubSub::Count { number, subject, names } => {
                 begin(w, COUNT, *number);
                 w.u8(*subject as u8);
-                w.varint(names.len() as u64);
-                names.iter().for_each(|name| w.bytes(name));
+                write_slices(w, names);
             }
             PubSub::List { number, subject, pattern } => {
                 begin(w, LIST, *number);
@@ -88,6 +110,23 @@ impl PubSub {
                 }
             }
             PubSub::Delivered { number } => begin(w, DELIVERED, *number),
+            PubSub::LoadScript { number, source } => {
+                begin(w, LOAD_SCRIPT, *number);
+                w.bytes(source);
+            }
+            PubSub::FlushScripts { number } => begin(w, FLUSH_SCRIPTS, *number),
+            PubSub::FindScripts { number, names } => {
+                begin(w, FIND_SCRIPTS, *number);
+                write_slices(w, names);
+            }
+            PubSub::Scripts { number, sources } => {
+                begin(w, SCRIPTS, *number);
+                write_slices(w, sources);
+            }
+            PubSub::CompareScripts { number, digest } => {
+                begin(w, COMPARE_SCRIPTS, *number);
+                w.u64(*digest);
+            }
         }
     }
 
@@ -106,9 +145,7 @@ impl PubSub {
             RECEIVED => PubSub::Received { number, clients: r.varint()? },
             COUNT => {
                 let subject = read_subject(&mut r)?;
-                let count = r.count_of(1)?;
-                let names = (0..count).map(|_| r.bytes_of(body)).collect::<Result<_, _>>()?;
-                PubSub::Count { number, subject, names }
+                PubSub::Count { number, subject, names: read_slices(&mut r, body)? }
             }
             LIST => PubSub::List { number, subject: read_subject(&mut r)?, pattern: r.bytes_of(body)? },
             SUBSCRIBED => {
@@ -124,6 +161,11 @@ impl PubSub {
                 PubSub::Taken { number, key, kind, elements: elements.collect::<Result<_, WireError>>()? }
             }
             DELIVERED => PubSub::Delivered { number },
+            LOAD_SCRIPT => PubSub::LoadScript { number, source: r.bytes_of(body)? },
+            FLUSH_SCRIPTS => PubSub::FlushScripts { number },
+            FIND_SCRIPTS => PubSub::FindScripts { number, names: read_slices(&mut r, body)? },
+            SCRIPTS => PubSub::Scripts { number, sources: read_slices(&mut r, body)? },
+            COMPARE_SCRIPTS => PubSub::CompareScripts { number, digest: r.u64()? },
             unknown => return Err(WireError::UnknownMessage(unknown)),
         })
     }
@@ -132,6 +174,15 @@ impl PubSub {
 fn begin(w: &mut FrameWriter<'_>, tag: u8, number: u64) {
     w.u8(tag);
     w.u64(number);
+}
+
+fn write_slices(w: &mut FrameWriter<'_>, slices: &[Bytes]) {
+    w.varint(slices.len() as u64);
+    slices.iter().for_each(|slice| w.bytes(slice));
+}
+
+fn read_slices(r: &mut Reader<'_>, body: &Bytes) -> Result<Vec<Bytes>, WireError> {
+    (0..r.count_of(1)?).map(|_| Ok(r.bytes_of(body)?)).collect()
 }
 
 fn read_subject(r: &mut Reader<'_>) -> Result<Subject, WireError> {
@@ -147,3 +198,8 @@ const LIST: u8 = 4;
 const SUBSCRIBED: u8 = 5;
 const TAKEN: u8 = 6;
 const DELIVERED: u8 = 7;
+const LOAD_SCRIPT: u8 = 20;
+const FLUSH_SCRIPTS: u8 = 21;
+const FIND_SCRIPTS: u8 = 22;
+const SCRIPTS: u8 = 23;
+const COMPARE_SCRIPTS: u8 = 24;

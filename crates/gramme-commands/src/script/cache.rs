@@ -31,6 +31,11 @@ impl ScriptCache {
         self.sources.get(name).map(|source| Text { source: source.clone(), name: name.to_owned() })
     }
 
+    /// Returns the name and the source of each script.
+    pub fn all(&self) -> impl Iterator<Item = (&str, &Bytes)> {
+        self.sources.iter().map(|(name, source)| (&**name, source))
+    }
+
     /// Remembers a script, and forgets the oldest ones if there are too many. Their clients send them again.
     pub fn keep(&mut self, text: &Text) {
         if self.sources.contains_key(&text.name) {

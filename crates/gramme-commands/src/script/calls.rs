@@ -37,6 +37,10 @@ impl Rules {
                 let ms = draft.now_ms();
                 return Ok(Reply::texts([(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()]));
             }
+            _ if entry.name == "ping" && words.len() == 1 => return Ok(Reply::Simple("PONG")),
+            _ if matches!(entry.name, "ping" | "echo") && words.len() == 2 => {
+                return Ok(Reply::Value(words[1].clone()));
+            }
             _ if entry.name == "publish" => return self.publish(draft, words),
             _ if entry.name == "keys" && self.declared_only.is_some() => return Err(Abort::UndeclaredKey),
             _ if entry.name == "keys" => return self.list(draft, &words[1]),

@@ -59,6 +59,11 @@ pub(super) fn run(script: &Script, seed: u64, timer: Timer, call: Call<'_>) -> R
     with_engine(timer, seed, |engine| engine.run(script, call))
 }
 
+/// Compiles a script. The reply is OK, or the error.
+pub(super) fn compile(script: &Script, timer: Timer) -> Result<Reply, Abort> {
+    with_engine(timer, 0, |engine| Ok(engine.function(script)?.err().unwrap_or(Reply::Ok)))
+}
+
 fn with_engine(
     timer: Timer,
     seed: u64,

@@ -1,6 +1,7 @@
 //! The data that all shards of this process need for their connections to peers: the identity of this node, and the
 //! ring. Shard 0 updates the ring whenever it changes.
 
+use super::scripts::Scripts;
 use super::{Presence, Roster};
 use crate::doors::resp::Channels;
 use crate::identity::Identity;
@@ -37,6 +38,7 @@ pub(crate) struct ClusterState {
     pub(crate) users: Users,
     /// What the clients of this node have subscribed to.
     pub(crate) channels: Channels,
+    pub(crate) scripts: Scripts,
     /// How far this machine's clock is ahead of cluster time, in milliseconds.
     pub(crate) clock_ahead_ms: AtomicI64,
 }
@@ -66,6 +68,7 @@ impl ClusterState {
             presence: Arc::default(),
             users: Users::default(),
             channels: Channels::default(),
+            scripts: Scripts::default(),
             clock_ahead_ms: AtomicI64::new(0),
         }
     }

@@ -10,7 +10,6 @@ use gramme_core::limits::{
     PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX, PUBSUB_QUEUE_BYTES_MAX, PUBSUB_QUEUE_FRAMES_MAX,
 };
 use gramme_node::Event;
-use gramme_wire::hello::PUBSUB;
 use gramme_wire::pubsub::PubSub;
 use gramme_wire::{FrameReader, Kind, Message, Outgoing, WireError, peer};
 use std::cell::{Cell, RefCell};
@@ -69,7 +68,7 @@ impl Connection {
     /// would skip the frame.
     pub(super) fn tell(&self, frame: &PubSub) -> bool {
         let bytes_max = PUBSUB_QUEUE_BYTES_MAX.min(self.queue_bytes_max / 2);
-        self.features & PUBSUB != 0
+        self.features & frame.wants() == frame.wants()
             && self.put(PUBSUB_QUEUE_FRAMES_MAX, bytes_max, |queued| frame.queue(queued))
     }
 
@@ -245,6 +244,7 @@ mod tests {
     use bytes::Bytes;
     use futures_util::FutureExt;
     use gramme_core::Key;
+    use gramme_wire::hello::{COMMANDS, PUBSUB};
     use gramme_wire::{Body, PeerRequest};
 
     fn ping() -> Message {
@@ -299,6 +299,13 @@ mod tests {
     fn what_clients_publish_leaves_room_for_writes_and_goes_only_to_peers_that_know_it() {
         let frame = PubSub::Received { number: 1, clients: 1 };
         assert!(!Connection::new(1, NodeId(1), !PUBSUB, true).tell(&frame), "the peer would skip it");
+        let flush = PubSub::FlushScripts { number: 1 };
+        let is_told = |features| Connection::new(1, NodeId(1), features, true).tell(&flush);
+        assert_eq!(
+            [PUBSUB, PUBSUB | COMMANDS].map(is_told),
+            [false, true],
+            "earlier releases share no scripts"
+        );
         let connection = Connection::new(2, NodeId(1), PUBSUB, true);
         let told = (0..).take_while(|_| connection.tell(&frame)).count();
         assert_eq!(told, PUBSUB_QUEUE_FRAMES_MAX);

@@ -1,4 +1,4 @@
-//! What a shard tells other nodes for Redis clients. It passes on what clients publish, asks who has subscribed, and tells what is on
+//! What a shard tells other nodes for Redis clients. It passes on what clients publish, asks who has subscribed, shares scripts, and tells what is on
 //! its way to a client ([`super::deliveries`]). Each shard has a relay, which uses the shard's connections.
 //!
 //! Nobody repeats a message: if a connection breaks or its queue is full, the subscribers behind it miss it.
@@ -7,8 +7,9 @@ use super::connection::Connection;
 use super::deliveries::{Deliveries, Delivery};
 use super::{ClusterState, Links};
 use bytes::Bytes;
+use gramme_commands::script::Text;
 use gramme_core::NodeId;
-use gramme_core::limits::PUBSUB_ANSWER_MS;
+use gramme_core::limits::{PUBSUB_ANSWER_MS, REQUEST_MS};
 use gramme_wire::pubsub::{PubSub, Subject};
 use gramme_wire::transact::Taken;
 use std::cell::{Cell, RefCell};
@@ -85,8 +86,39 @@ impl Relay {
         joined(own, self.ask(|number| PubSub::List { number, subject, pattern }).await)
     }
 
+    /// Has all nodes remember a script.
+    pub(crate) async fn load_script(&self, text: &Text) {
+        self.cluster.scripts.load(text);
+        self.ask(|number| PubSub::LoadScript { number, source: text.source.clone() }).await;
+    }
+
+    pub(crate) async fn flush_scripts(&self) {
+        self.cluster.scripts.flush();
+        self.ask(|number| PubSub::FlushScripts { number }).await;
+    }
+
+    /// Gets these scripts from the nodes that know them. It waits longer than for other answers, since a client may not be able to
+    /// send a script again.
+    pub(crate) async fn fetch_scripts(&self, names: Vec<Bytes>) {
+        let question = |number| PubSub::FindScripts { number, names };
+        for answer in self.ask_within(Duration::from_millis(REQUEST_MS), question).await {
+            if let PubSub::Scripts { sources, .. } = answer {
+                sources.into_iter().for_each(|source| self.cluster.scripts.keep(&Text::new(source)));
+            }
+        }
+    }
+
+    /// Asks a node that has just connected for its loaded scripts, unless they are the same as here.
+    pub(super) fn compare_scripts(&self, connection: &Connection) {
+        connection.tell(&PubSub::CompareScripts { number: 0, digest: self.cluster.scripts.digest() });
+    }
+
     /// Sends a question to all nodes that understand it, and gathers the answers that come in time.
     async fn ask(&self, question: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
+        self.ask_within(PATIENCE, question).await
+    }
+
+    async fn ask_within(&self, patience: Duration, question: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
         let number = self.last.get() + 1;
         self.last.set(number);
         let mut missing = self.links.tell_all(&question(number));
@@ -98,7 +130,7 @@ impl Relay {
         let asked = Question { missing, answers: Vec::new(), done: Some(done) };
         self.open.borrow_mut().insert(number, asked);
         // What has come by then counts, whether or not all have answered.
-        let _ = timeout(PATIENCE, all_answered).await;
+        let _ = timeout(patience, all_answered).await;
         let Some(asked) = self.open.borrow_mut().remove(&number) else { return Vec::new() };
         self.silent.borrow_mut().extend(asked.missing);
         asked.answers
@@ -106,7 +138,7 @@ impl Relay {
 
     /// Acts on what another node has sent.
     pub(super) fn hear(&self, connection: &Connection, heard: PubSub) {
-        let channels = &self.cluster.channels;
+        let (channels, scripts) = (&self.cluster.channels, &self.cluster.scripts);
         let answer = match heard {
             PubSub::Publish { number, subject, channel, message } => {
                 PubSub::Received { number, clients: channels.publish_relayed(subject, &channel, &message) }
@@ -117,7 +149,25 @@ impl Relay {
             PubSub::List { number, subject, pattern } => {
                 PubSub::Subscribed { number, names: channels.list(subject, &pattern) }
             }
-            PubSub::Received { number, .. } | PubSub::Subscribed { number, .. } => {
+            PubSub::LoadScript { number, source } => {
+                scripts.load(&Text::new(source));
+                PubSub::Received { number, clients: 0 }
+            }
+            PubSub::FlushScripts { number } => {
+                scripts.flush();
+                PubSub::Received { number, clients: 0 }
+            }
+            PubSub::FindScripts { number, names } => {
+                PubSub::Scripts { number, sources: scripts.sources_of(&names) }
+            }
+            PubSub::CompareScripts { digest, .. } if digest == scripts.digest() => return,
+            PubSub::CompareScripts { number, .. } => {
+                let all = scripts.loaded_sources().into_iter();
+                return all.for_each(|source| _ = connection.tell(&PubSub::LoadScript { number, source }));
+            }
+            PubSub::Received { number, .. }
+            | PubSub::Subscribed { number, .. }
+            | PubSub::Scripts { number, .. } => {
                 return self.answered(connection.peer, number, heard);
             }
             PubSub::Taken { number, key, kind, elements } => {

@@ -1,6 +1,7 @@
 //! Lua scripts of Redis clients, and their limits.
 
 mod bounds;
+mod loaded;
 
 use crate::cluster::{Cluster, ONE, Shape, until};
 use crate::users::add;
@@ -146,4 +147,33 @@ fn many_clients_change_one_key() {
     };
     std::thread::scope(|scope| (0..16).for_each(|_| _ = scope.spawn(add)));
     assert_eq!(Redis::connect(cluster.resp(0)).ask("GET busy"), "320");
+}
+
+#[test]
+fn hostile_scripts_end_within_their_bounds_while_the_node_serves_other_keys() {
+    let cluster = Cluster::start(&Shape { flags: vec![("server.script_ms", "300".into())], ..ONE });
+    let (mut hostile, mut other) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(0)));
+    for (script, why, is_slow) in [
+        ("while true do end", "took more than 300 ms", true),
+        ("string.rep('a', 60):match(string.rep('a?', 60) .. 'b')", "took more than 300 ms", true),
+        ("local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1e5) .. i end", "16 MiB", false),
+        ("cjson.decode(string.rep('[', 1e5))", "too many nested", false),
+        ("cjson.decode_max_depth(1e9) cjson.decode(string.rep('{\"a\":', 1e5))", "too many nested", false),
+        ("cmsgpack.unpack(string.rep('\\145', 1e5))", "stack overflow", false),
+    ] {
+        let (reply, served) = std::thread::scope(|scope| {
+            let running = scope.spawn(|| say(&mut hostile, &["EVAL", script, "1", "locked"]));
+            let mut served = 0;
+            while !running.is_finished() {
+                assert_eq!(
+                    say(&mut other, &["EVAL", "return redis.call('exists', KEYS[1])", "1", "free"]),
+                    ":0"
+                );
+                served += 1;
+            }
+            (running.join().unwrap(), served)
+        });
+        assert!(reply.starts_with("-ERR") && reply.contains(why), "{script}: {reply}");
+        assert!(!is_slow || served > 10, "{script}: {served} commands ran meanwhile");
+    }
 }

@@ -40,6 +40,11 @@ fn one_of_each() -> Vec<(&'static str, PubSub)> {
             },
         ),
         ("delivered", PubSub::Delivered { number }),
+        ("load_script", PubSub::LoadScript { number, source: "return 1".into() }),
+        ("flush_scripts", PubSub::FlushScripts { number }),
+        ("find_scripts", PubSub::FindScripts { number, names: vec!["e0e1".into(), Bytes::new()] }),
+        ("scripts", PubSub::Scripts { number, sources: vec!["return 1".into()] }),
+        ("compare_scripts", PubSub::CompareScripts { number, digest: 0xe0e1 }),
     ]
 }
 

@@ -43,7 +43,7 @@ pub(super) fn handler(entry: &Entry) -> Option<Handler> {
         "discard" => Session(Client::discard),
         "watch" => Connection(transaction::watch),
         "unwatch" => Session(Client::unwatch),
-        "script" => Session(script::script),
+        "script" => Connection(script::script),
         "ping" => Connection(session::ping),
         "echo" => Session(Client::echo),
         "quit" => Session(Client::quit),

@@ -4,7 +4,7 @@ use super::command::Command;
 use super::session::{Dispatched, Session};
 use super::slow::{Began, SLOW};
 use super::waiting::{self, Started};
-use super::{ShardHandle, legacy, rounds, table};
+use super::{ShardHandle, legacy, rounds, script, table};
 use crate::mailbox::Door;
 use crate::metrics::Op;
 use bytes::{Buf, Bytes, BytesMut};
@@ -66,6 +66,9 @@ pub(super) async fn take_commands(
             return Taken::Some;
         }
         let started = Instant::now();
+        if script::is_lacking(&shard.service, &args) && session.is_admitted() {
+            Box::pin(script::fetch(shard, &args[1..2])).await;
+        }
         let dispatched = match session.open_database(shard, &args).await {
             Some(refusal) => Dispatched::Answered(refusal),
             None => session.dispatch(shard, &args),

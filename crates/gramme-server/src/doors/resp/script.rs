@@ -1,42 +1,62 @@
-//! The scripts that this node remembers for EVALSHA, and the command SCRIPT.
+//! Finds the script of EVAL and EVALSHA, and runs the command SCRIPT.
 
+use super::handlers::ReplyFuture;
 use super::scope::Scope;
-use super::session::Session;
+use super::session::{Session, unknown_subcommand, wrong_number};
 use super::{ShardHandle, keyspace, word};
+use crate::script_timer;
 use crate::service::Service;
 use bytes::Bytes;
-use gramme_commands::script::{self, ScriptCache, Text};
+use gramme_commands::script::{self, Text};
 use gramme_commands::table::Entry;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
+use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
 use gramme_wire::resp::Reply;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-#[derive(Default)]
-pub(super) struct Scripts(Mutex<ScriptCache>);
-
-impl Scripts {
-    fn lock(&self) -> MutexGuard<'_, ScriptCache> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Remembers a script.
-    fn keep(&self, source: &Bytes) -> Text {
-        let text = Text::new(source.clone());
-        self.lock().keep(&text);
-        text
-    }
-}
+use std::time::{Duration, Instant};
 
 /// Finds the script of `EVAL script numkeys key... arg...` or one of its kin.
 pub(super) fn text_of(entry: &Entry, args: &[Bytes], service: &Service) -> Result<Text, Reply> {
     script::keys_among(args)?;
-    let scripts = &service.redis.scripts;
-    let text = match entry.name.starts_with("evalsha") {
-        true => scripts.lock().find(&word(&args[1])),
-        false => Some(scripts.keep(&args[1])),
+    let scripts = &service.cluster.scripts;
+    if entry.name.starts_with("evalsha") {
+        let unknown = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
+        return scripts.find(&word(&args[1])).ok_or_else(unknown);
+    }
+    let text = Text::new(args[1].clone());
+    scripts.keep(&text);
+    Ok(text)
+}
+
+/// Returns whether this is an EVALSHA of a script that this node lacks.
+pub(super) fn is_lacking(service: &Service, args: &[Bytes]) -> bool {
+    let is_evalsha = args[0].get(..7).is_some_and(|start| start.eq_ignore_ascii_case(b"evalsha"));
+    is_evalsha && args.get(1).is_some_and(|name| service.cluster.scripts.find(&word(name)).is_none())
+}
+
+/// Asks the other nodes for those of these scripts that this one lacks.
+pub(super) async fn fetch(shard: &ShardHandle, names: &[Bytes]) {
+    let service = &shard.service;
+    let lacking = |names: &[Bytes]| -> Vec<Bytes> {
+        let names = names.iter().filter(|name| name.len() == NAME_BYTES).map(word);
+        names.filter(|name| service.cluster.scripts.find(name).is_none()).map(Bytes::from).collect()
     };
-    text.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into()))
+    // A node that has just started may not have met the others yet.
+    let deadline = Instant::now() + Duration::from_millis(REQUEST_MS);
+    while Instant::now() < deadline && service.redis.waits_for(service).await.is_some() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    for names in names.chunks(NAMES_PER_QUESTION) {
+        let mut wanted = lacking(names);
+        while !wanted.is_empty() {
+            shard.relay.fetch_scripts(wanted.clone()).await;
+            // An answer leaves scripts out if they are large together.
+            let before = std::mem::replace(&mut wanted, lacking(names)).len();
+            if wanted.len() >= before {
+                break;
+            }
+        }
+    }
 }
 
 /// Runs KEYS for a script, and adds the reply to those that the script gets when it runs again.
@@ -56,27 +76,62 @@ pub(super) async fn list_keys(
 }
 
 /// `SCRIPT LOAD`, `EXISTS`, `FLUSH` and `KILL`.
-pub(super) fn script(session: &mut Session, shard: &ShardHandle, args: &[Bytes]) -> Reply {
-    let scripts = &shard.service.redis.scripts;
-    match (&*word(&args[1]), &args[2..]) {
-        ("load", [text]) => Reply::Text(scripts.keep(text).name),
-        ("exists", names @ [_, ..]) => {
-            let is_there = |name: &Bytes| Reply::Integer(scripts.lock().find(&word(name)).is_some().into());
-            Reply::Array(names.iter().map(is_there).collect())
-        }
-        ("flush", [] | [_]) => {
-            // All users share the scripts of a node.
-            let bucket = session.scope.bucket();
-            if let Some(who) = session.who().filter(|who| !who.may_with(Right::Write, bucket, b"")) {
-                return Reply::Error(format!(
-                    "NOPERM this user has no permissions to run the 'script|flush' command here: {} lacks the right write:{bucket}",
-                    who.name()
-                ));
+pub(super) fn script<'a>(
+    session: &'a mut Session,
+    shard: &'a ShardHandle,
+    args: &'a [Bytes],
+) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        match (&*word(&args[1]), &args[2..]) {
+            ("load", [source]) => load(shard, Text::new(source.clone())).await,
+            ("exists", names @ [_, ..]) => {
+                fetch(shard, names).await;
+                let exists = |name| shard.service.cluster.scripts.find(&word(name)).is_some();
+                Reply::Array(names.iter().map(|name| Reply::Integer(exists(name).into())).collect())
             }
-            *scripts.lock() = ScriptCache::default();
-            Reply::Ok
+            ("flush", []) => flush(session, shard).await,
+            ("flush", [mode]) if matches!(&*word(mode), "sync" | "async") => flush(session, shard).await,
+            ("flush", _) => Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option"),
+            ("kill", []) => Reply::Error("NOTBUSY No scripts in execution right now.".into()),
+            (name @ ("load" | "exists" | "kill"), _) => wrong_number(&format!("script|{name}")),
+            _ => unknown_subcommand("SCRIPT", &args[1]),
         }
-        ("kill", []) => Reply::Error("NOTBUSY No scripts in execution right now.".into()),
-        _ => super::session::unknown_subcommand("SCRIPT", &args[1]),
-    }
+    })
 }
+
+async fn load(shard: &ShardHandle, text: Text) -> Reply {
+    if let Err(refusal) = compile(shard, &text).await {
+        return refusal;
+    }
+    shard.relay.load_script(&text).await;
+    Reply::Text(text.name)
+}
+
+/// Compiles on the shard's thread if that is quick, and otherwise on another.
+async fn compile(shard: &ShardHandle, text: &Text) -> Result<(), Reply> {
+    if let Some(result) = script::compile(text, script_timer::start(SHARD_SCRIPT_MS)) {
+        return result;
+    }
+    let (_turn, text) = (shard.service.redis.compiling.lock().await, text.clone());
+    let compiled =
+        tokio::task::spawn_blocking(move || script::compile(&text, script_timer::start(SCRIPT_MS)));
+    let too_slow = || Err(Reply::err(format_args!("the script takes more than {SCRIPT_MS} ms to compile")));
+    compiled.await.ok().flatten().unwrap_or_else(too_slow)
+}
+
+async fn flush(session: &Session, shard: &ShardHandle) -> Reply {
+    // All users share the scripts.
+    let bucket = session.scope.bucket();
+    if let Some(who) = session.who().filter(|who| !who.may_with(Right::Write, bucket, b"")) {
+        return Reply::Error(format!(
+            "NOPERM this user has no permissions to run the 'script|flush' command here: {} lacks the right write:{bucket}",
+            who.name()
+        ));
+    }
+    shard.relay.flush_scripts().await;
+    Reply::Ok
+}
+
+/// The hexadecimal digits of a SHA-1.
+const NAME_BYTES: usize = 40;
+const NAMES_PER_QUESTION: usize = 1000;

@@ -2,7 +2,6 @@
 
 use super::clients::Clients;
 use super::figures::Figures;
-use super::script::Scripts;
 use super::session::config::Encodings;
 use super::session::sentinel::failover::Failover;
 use super::slow::SlowLog;
@@ -21,7 +20,8 @@ pub(crate) struct Shared {
     pub(super) slow: SlowLog,
     pub(crate) unread: Unread,
     pub(super) figures: Figures,
-    pub(super) scripts: Scripts,
+    /// Locked while SCRIPT LOAD compiles a long script on another thread.
+    pub(super) compiling: tokio::sync::Mutex<()>,
     pub(super) encodings: Encodings,
     pub(super) failover: Failover,
     pub(crate) busy: BusyKeys,

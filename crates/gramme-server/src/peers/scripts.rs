@@ -1,0 +1,82 @@
+//! The scripts that this node knows for EVALSHA. They are kept in memory only, as in Redis.
+//!
+//! SCRIPT LOAD and SCRIPT FLUSH go to all nodes. A node that was away gets the loaded scripts when it connects, and asks the others
+//! for a script that it lacks. A script's name is its hash, so nodes cannot disagree about its text.
+
+use bytes::Bytes;
+use gramme_commands::script::{ScriptCache, Text};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+#[derive(Default)]
+pub(crate) struct Scripts(Mutex<Caches>);
+
+/// There are two, so that many EVALs do not displace what clients have loaded.
+#[derive(Default)]
+struct Caches {
+    loaded: ScriptCache,
+    evaluated: ScriptCache,
+}
+
+impl Scripts {
+    fn lock(&self) -> MutexGuard<'_, Caches> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `name` is in lower case.
+    pub(crate) fn find(&self, name: &str) -> Option<Text> {
+        let caches = self.lock();
+        caches.loaded.find(name).or_else(|| caches.evaluated.find(name))
+    }
+
+    /// Remembers a script of EVAL, or one that another node has found.
+    pub(crate) fn keep(&self, text: &Text) {
+        self.lock().evaluated.keep(text);
+    }
+
+    pub(super) fn load(&self, text: &Text) {
+        self.lock().loaded.keep(text);
+    }
+
+    pub(super) fn flush(&self) {
+        *self.lock() = Caches::default();
+    }
+
+    /// Returns the texts of those of these scripts that it knows. Once they are large together, it leaves the rest out.
+    pub(super) fn sources_of(&self, names: &[Bytes]) -> Vec<Bytes> {
+        let found =
+            names.iter().filter_map(|name| self.find(str::from_utf8(name).ok()?)).map(|text| text.source);
+        let mut bytes = 0;
+        let has_room = |source: &Bytes| {
+            bytes += source.len();
+            bytes - source.len() < ANSWER_BYTES
+        };
+        found.take_while(has_room).collect()
+    }
+
+    /// Returns a number that is the same at nodes which have loaded the same scripts.
+    pub(super) fn digest(&self) -> u64 {
+        let start = |name: &str| u64::from_str_radix(name.get(..16)?, 16).ok();
+        self.lock().loaded.all().filter_map(|(name, _)| start(name)).fold(0, |digest, start| digest ^ start)
+    }
+
+    pub(super) fn loaded_sources(&self) -> Vec<Bytes> {
+        self.lock().loaded.all().map(|(_, source)| source.clone()).collect()
+    }
+}
+
+/// The size of texts at which an answer to another node ends.
+const ANSWER_BYTES: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_evals_do_not_displace_a_loaded_script() {
+        let (scripts, text) =
+            (Scripts::default(), |number: u32| Text::new(format!("return {number}").into()));
+        scripts.load(&text(0));
+        (1..=10_001).for_each(|number| scripts.keep(&text(number)));
+        assert_eq!([0, 1, 2].map(|number| scripts.find(&text(number).name).is_some()), [true, false, true]);
+    }
+}
