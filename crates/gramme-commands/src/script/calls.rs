@@ -175,10 +175,11 @@ const NEWER_COMMANDS: &str = "delex delifeq digest hexpire hexpireat hexpiretime
     hpexpiretime hpttl hsetex httl msetex vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
     xackdel xdelex";
 /// Subcommands of commands over keys that scripts can call in Redis.
-const MISSING_SUBCOMMANDS: [(&str, &[&str]); 3] = [
+const MISSING_SUBCOMMANDS: [(&str, &[&str]); 4] = [
     ("memory", &["doctor", "help", "malloc-stats", "purge", "stats"]),
     ("object", &["freq", "help", "idletime", "refcount"]),
-    ("xinfo", &["consumers", "groups", "help"]),
+    ("xgroup", &["help"]),
+    ("xinfo", &["help"]),
 ];
 /// How many bytes of an unknown command's name are looked at.
 const NAME_BYTES_MAX: usize = 128;

@@ -156,8 +156,18 @@ impl<'l> Conversion<'l> {
                 ("ok", Value::String(text)) => Reply::Status(self.text(&text)?),
                 ("double", Value::Integer(number)) => Reply::Double(number as f64),
                 ("double", Value::Number(number)) => Reply::Double(number),
-                ("big_number", Value::String(_)) | ("verbatim_string", Value::Table(_)) => {
-                    return Err(unsupported(format!("Gramme does not support replies of the type {field}")));
+                ("big_number", Value::String(digits)) => {
+                    Reply::BigNumber(self.text(&digits)?.replace(['\r', '\n'], " "))
+                }
+                ("verbatim_string", Value::Table(parts)) => {
+                    let (Value::String(format), Value::String(text)) =
+                        (parts.raw_get("format")?, parts.raw_get("string")?)
+                    else {
+                        continue;
+                    };
+                    let format = format.as_bytes();
+                    let letters = [0, 1, 2].map(|at| *format.get(at).unwrap_or(&b' '));
+                    Reply::VerbatimWithFormat([&letters[..], b":", &self.copy(&text)?].concat().into())
                 }
                 ("map", Value::Table(map)) => {
                     let mut pairs = Vec::new();

@@ -133,14 +133,27 @@ impl<'a> Replies<'a> {
 
     /// Appends text for people, such as the answer to INFO: a verbatim string, or a bulk string in RESP2.
     pub fn verbatim(&mut self, text: &str) {
+        self.verbatim_as(b"txt:", text.as_bytes());
+    }
+
+    /// The same in any format, which has three letters and a colon.
+    pub fn verbatim_as(&mut self, format: &[u8], text: &[u8]) {
         match self.version {
-            Version::Resp2 => self.bulk(text.as_bytes()),
+            Version::Resp2 => self.bulk(text),
             Version::Resp3 => {
-                self.number_line(b'=', text.len() as i64 + 4);
-                self.out.put_slice(b"txt:");
-                self.out.put_slice(text.as_bytes());
+                self.number_line(b'=', (format.len() + text.len()) as i64);
+                self.out.put_slice(format);
+                self.out.put_slice(text);
                 self.out.put_slice(b"\r\n");
             }
+        }
+    }
+
+    /// An integer of any size; in RESP2 a string.
+    pub fn big_number(&mut self, digits: &str) {
+        match self.version {
+            Version::Resp2 => self.bulk(digits.as_bytes()),
+            Version::Resp3 => self.text_line(b'(', digits),
         }
     }
 

@@ -23,6 +23,10 @@ pub enum Reply {
     Text(String),
     /// A text that a client may show to people unchanged.
     Verbatim(String),
+    /// The same from a script: three letters for the format, a colon, and any bytes.
+    VerbatimWithFormat(Bytes),
+    /// The digits of an integer of any size.
+    BigNumber(String),
     Array(Vec<Reply>),
     Set(Vec<Reply>),
     Map(Vec<(Reply, Reply)>),
@@ -84,10 +88,11 @@ impl Reply {
     /// Returns the bytes that the reply counts for against the limits of replies.
     pub fn size(&self) -> usize {
         let content = match self {
-            Reply::Value(value) => value.len(),
+            Reply::Value(value) | Reply::VerbatimWithFormat(value) => value.len(),
             Reply::Status(text)
             | Reply::Text(text)
             | Reply::Verbatim(text)
+            | Reply::BigNumber(text)
             | Reply::Error(text)
             | Reply::Unsupported(text) => text.len(),
             Reply::Array(items) | Reply::Set(items) | Reply::Push(items) | Reply::Several(items) => {
@@ -117,6 +122,11 @@ impl Reply {
             Reply::Value(value) => replies.value(value),
             Reply::Text(text) => replies.bulk(text.as_bytes()),
             Reply::Verbatim(text) => replies.verbatim(text),
+            Reply::VerbatimWithFormat(all) => {
+                let (format, text) = all.split_at_checked(4).unwrap_or((b"txt:", all));
+                replies.verbatim_as(format, text);
+            }
+            Reply::BigNumber(digits) => replies.big_number(digits),
             Reply::Array(items) => {
                 replies.array(items.len());
                 items.iter().for_each(|item| item.write(replies));

@@ -3,6 +3,7 @@
 use crate::script::{self, Text};
 use crate::{Draft, Source, table};
 use bytes::Bytes;
+use gramme_core::gossip::level::LEVEL;
 use gramme_core::{Key, Sibling};
 use gramme_wire::resp::Reply;
 
@@ -19,8 +20,11 @@ fn eval(source: &str, arguments: &[&str]) -> Reply {
     let words: Vec<Bytes> = words.map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     let (entry, text) = (table::find(b"eval").unwrap(), Text::new(words[1].clone()));
     let limits = script::Limits { time_ms: 60_000, visits_max: 1 << 20, meter: script::count_checks };
+    let mut database = EmptyDatabase;
+    let mut draft = Draft::new(&mut database, 0, limits);
+    draft.level = LEVEL;
     match script::parse(entry, &words, text, "default", false) {
-        Ok(command) => Draft::new(&mut EmptyDatabase, 0, limits).run(&command, 0),
+        Ok(command) => draft.run(&command, 0),
         Err(refusal) => refusal,
     }
 }
@@ -34,6 +38,8 @@ fn show(reply: &Reply) -> String {
         Reply::Value(value) => format!("\"{}\"", value.escape_ascii()),
         Reply::Array(all) => format!("[{}]", all.iter().map(show).collect::<Vec<_>>().join(", ")),
         Reply::Status(text) => format!("+{text}"),
+        Reply::Simple(text) => format!("+{text}"),
+        Reply::Text(text) => format!("{text:?}"),
         Reply::Error(text) => format!("-{text}"),
         other => format!("{other:?}"),
     }

@@ -48,7 +48,6 @@ fn a_missing_feature_aborts_a_script_and_is_named() {
             );
         }
     }
-    assert!(matches!(eval("return {big_number = '1'}"), Err(Abort::Unsupported(_))));
 }
 
 #[test]
@@ -160,6 +159,9 @@ fn bounded_library_functions_give_the_results_of_lua() {
 #[test]
 fn typed_tables_become_typed_replies() {
     assert_eq!(eval("return {double = 3.5}"), Ok(Reply::Double(3.5)));
+    assert_eq!(eval("return {big_number = '12\\n'}"), Ok(Reply::BigNumber("12 ".into())));
+    let verbatim = eval("return {verbatim_string = {format = 'md', string = 'text'}}");
+    assert_eq!(verbatim, Ok(Reply::VerbatimWithFormat("md :text".into())));
     assert_eq!(eval("return {map = {a = 1}}"), Ok(Reply::Map(vec![(text("a"), Reply::Integer(1))])));
     assert_eq!(eval("return {set = {a = true}}"), Ok(Reply::Set(vec![text("a")])));
 }

@@ -34,6 +34,8 @@ impl Field for Reply {
             Reply::Error(text) => tagged(w, 17, text),
             Reply::Unsupported(text) => tagged(w, 18, text),
             Reply::Failed(failure) => tagged(w, 19, failure),
+            Reply::VerbatimWithFormat(all) => tagged(w, 20, all),
+            Reply::BigNumber(digits) => tagged(w, 21, digits),
             Reply::Counted(_, reply) => Field::write(&**reply, w),
         }
     }
@@ -68,6 +70,8 @@ fn read_nested(r: &mut Source<'_>, depth: usize) -> Result<Reply, WireError> {
         17 => Reply::Error(Field::read(r)?),
         18 => Reply::Unsupported(Field::read(r)?),
         19 => Reply::Failed(Field::read(r)?),
+        20 => Reply::VerbatimWithFormat(Field::read(r)?),
+        21 => Reply::BigNumber(Field::read(r)?),
         _ => return Err(WireError::Malformed),
     })
 }
