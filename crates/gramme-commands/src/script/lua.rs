@@ -1,8 +1,8 @@
 //! Runs the text of a script in Lua 5.1.
 //!
 //! Each thread keeps one Lua state, since a new one costs more than most scripts, and in it the scripts that it has compiled.
-//! `library.lua` bounds the standard library, and `prelude.lua` makes all that scripts share read-only. A state in which a script was
-//! aborted is thrown away.
+//! `library.lua` bounds the standard library, and `prelude.lua` makes all that scripts share read-only. A state that has run out of memory
+//! or stack is thrown away.
 
 mod compiled;
 mod host;
@@ -77,12 +77,13 @@ fn with_engine(
     libraries::reset_settings();
     watchdog::start(timer);
     let result = work(&mut engine);
-    let reply = watchdog::finish().map_or_else(|| result.map_err(|why| Abort::caused_by(&why)), Err)?;
+    let reply = watchdog::finish().map_or_else(|| result.map_err(|why| Abort::caused_by(&why)), Err);
     let has_grown = engine.lua.used_memory() > heap_bytes + GARBAGE_MAX;
-    if !host::has_overflowed() && (!has_grown || engine.lua.gc_collect().is_ok()) {
+    let is_exhausted = host::has_overflowed() || reply == Err(Abort::Memory);
+    if !is_exhausted && (!has_grown || engine.lua.gc_collect().is_ok()) {
         IDLE.set(Some(engine));
     }
-    Ok(reply)
+    reply
 }
 
 impl Engine {

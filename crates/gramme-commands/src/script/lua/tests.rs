@@ -306,6 +306,16 @@ fn the_newest_compiled_scripts_are_kept_within_limits() {
     assert_eq!(eval(fifteen_mib), Ok(Reply::Integer(150)), "compiled scripts take nothing of its memory");
 }
 
+/// Scripts are aborted all the time: to move to a thread, or to wait for the reply of SCAN.
+#[test]
+fn an_aborted_script_leaves_the_others_compiled() {
+    assert_eq!(eval("return 1"), Ok(Reply::Integer(1)));
+    assert_eq!(run_with("while true do end", 0, Duration::ZERO, &Reply::Ok), Err(Abort::Time));
+    assert!(matches!(eval("os.exit()"), Err(Abort::Unsupported(_))));
+    assert!(is_compiled("return 1"));
+    assert_eq!(eval("return 1"), Ok(Reply::Integer(1)));
+}
+
 /// Returns the result of a script, and how often it has asked its timer.
 fn count_checks(source: &str) -> (Result<Reply, Abort>, u32) {
     let text = Bytes::copy_from_slice(source.as_bytes());
@@ -336,7 +346,7 @@ fn results_and_timer_checks_do_not_depend_on_earlier_scripts() {
     let expected: Vec<_> = scripts.iter().map(in_new_state).collect();
     for (script, expected) in scripts.iter().zip(expected) {
         run_many(15, 100_000);
-        scripts[..6].iter().for_each(|other| drop(count_checks(other)));
+        scripts[..6].iter().chain(&scripts[7..]).for_each(|other| drop(count_checks(other)));
         for _ in 0..3 {
             assert_eq!(count_checks(script), expected, "{script:.60}");
         }
