@@ -7,6 +7,7 @@ ANY_ORDER = {"KEYS", "HKEYS", "HVALS", "HGETALL", "SMEMBERS", "SINTER", "SUNION"
 RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER"}
 SCANS = {"SCAN": 1, "HSCAN": 2, "SSCAN": 2, "ZSCAN": 2}  # and where the cursor is
 TIMES = {"TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME"}
+UNSTEADY = {b"radix-tree-keys", b"radix-tree-nodes", b"idle", b"inactive"}
 MOST = 100  # elements that a hash or set can have here
 
 
@@ -55,6 +56,10 @@ def alike_lists(command, one, other):
         return alike(command.within[0], one, other)
     if command.within:
         return len(one) == len(other) == len(command.within) and all(map(alike, command.within, one, other))
+    if name == "XPENDING" and len(args) > 3:
+        return same(*([row[:2] + row[3:] for row in rows] for rows in (one, other)))
+    if name == "XINFO":
+        return alike_info(one, other)
     if name in SCANS:
         if not len(one) == len(other) == 2 or {one[0], other[0]} != {b"0"}:
             return len(one) == len(other) == 2  # the rest is not known
@@ -74,6 +79,19 @@ def alike_lists(command, one, other):
             together = max(words.count(b"GET"), 1)
             one, other = (sorted((it[at:at + together] for at in range(0, len(it), together)), key=repr) for it in (one, other))
     return same(one, other)
+
+
+def alike_info(one, other):
+    """Compares replies of XINFO without their times, what UNSTEADY names, and the fields that Redis 7.0 lacks."""
+    if not isinstance(one, list) or not isinstance(other, list):
+        return same(one, other) or type(one) is type(other) is int and min(one, other) > 10**12
+    if type(one) is not type(other):
+        return False
+    if isinstance(one, Map) or one[:1] in ([b"length"], [b"name"]):
+        one, other = (dict(it if isinstance(it, Map) else zip(it[::2], it[1::2])) for it in (one, other))
+        is_skipped = lambda name: name in UNSTEADY or name == b"lag" and (one[name] or 0) < 0
+        return all(name in other and (is_skipped(name) or alike_info(one[name], other[name])) for name in one)
+    return len(one) == len(other) and all(map(alike_info, one, other))
 
 
 def elements(command, answer):

@@ -185,6 +185,24 @@ XRANGE stream first last [COUNT index]
 XREVRANGE stream last first [COUNT index]
 XREAD [COUNT count] STREAMS stream after
 XREAD [COUNT count] STREAMS stream stream after after
+XSETID stream id [ENTRIESADDED count] [MAXDELETEDID id]
+XGROUP CREATE stream group after [MKSTREAM]
+XGROUP CREATE stream group 0 MKSTREAM
+XGROUP SETID stream group after [ENTRIESREAD 0]
+XGROUP DESTROY stream group
+XGROUP CREATECONSUMER stream group EVE
+XGROUP DELCONSUMER stream group consumer
+XREADGROUP GROUP group consumer [COUNT count] [NOACK] STREAMS stream unread
+XREADGROUP GROUP group consumer [COUNT count] STREAMS stream stream unread unread
+XACK stream group id id
+XPENDING stream group
+XPENDING stream group first last count [consumer]
+XPENDING stream group IDLE idle first last count [consumer]
+XCLAIM stream group consumer idle id id [IDLE 9000000] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]
+XAUTOCLAIM stream group consumer idle first [COUNT count] [JUSTID]
+XINFO STREAM stream [FULL|FULL COUNT count]
+XINFO GROUPS stream
+XINFO CONSUMERS stream group
 
 SORT sortable [BY by] [LIMIT index index] [GET get] [GET get] [ASC|DESC] [ALPHA]
 SORT sortable [BY by] [LIMIT index index] [GET get] [ASC|DESC] STORE list
@@ -233,6 +251,10 @@ POOLS = {
     "first": [b"-", b"-", b"0", b"2", b"3-1", b"3-9", b"(2-0", b"(3-2", b"(3", b"+", b"(+", b"(18446744073709551615-18446744073709551615"],
     "last": [b"+", b"+", b"3", b"2", b"3-2", b"3-9", b"(3-9", b"(3", b"-", b"(0-0"],
     "after": [b"0", b"0-0", b"2", b"3-0", b"3-1", b"3-9", b"$"],
+    "unread": [b">", b">", b">", b"0", b"2-5"],
+    "group": [b"g", b"g", b"g", b"streams"],
+    "consumer": [b"ann", b"anna", b"b", b""],
+    "idle": [b"0", b"0", b"-1", b"5000000"],  # nothing in between, since the servers look at slightly different times
     "weight": [b"1", b"2", b"0", b"-1", b"0.5", b"inf"],
     "wait": [b"0.01", b"0.01", b"0.001", b".002"],  # never 0, which is for ever
     "by": [b"key:*", b"hash:*->1", b"nosort", b"zset:*"],
@@ -244,10 +266,10 @@ POOLS = {
 OF_KEYS = {"key", "string", "hash", "set", "zset", "zsets", "lexes", "list", "sortable", "stream"}
 # What is wrong in the place of some kinds. A wrong number to pop or time to wait must not be a right one by chance.
 WRONG = {"wait": [b"x", b"-1", b"", b"nan"], "all": [b"x", b"-1", b"0", b"1.5"], "cursor": [b"x", b"1.5"],
-         "fraction": [b"nan", b"inf", b" 1", b"1e", b"--1"],
+         "idle": [b"x", b"1.5"], "fraction": [b"nan", b"inf", b" 1", b"1e", b"--1"],
          "score": [b"nan", b"x", b"", b" 1", b"1 ", b"1e", b"1e400", b"(1"]}
 WRONG_ANYWHERE = [b"", b"x", b"-1", b"0", b"1.5", b"nan", b" 1", b"1 ", b"9223372036854775807", b"9223372036854775808"]
-OFTEN = {"HSET": 3, "SADD": 8, "ZADD": 16, "LPUSH": 4, "RPUSH": 8, "XADD": 8}  # so that there is something to read and remove
+OFTEN = {"HSET": 3, "SADD": 8, "ZADD": 16, "LPUSH": 4, "RPUSH": 8, "XADD": 8, "XGROUP": 3, "XREADGROUP": 3}  # so that there is something to read and remove
 RARE = {"FLUSHDB", "FLUSHALL", "SELECT", "KEYS", "MULTI", "EXEC", "DISCARD", "QUIT"}
 # Their arguments stay as they are: after a change they might wait for ever, take a random member, or mix the scores of lexes.
 FIXED = {"SPOP", "BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}

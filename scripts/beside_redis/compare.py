@@ -90,6 +90,12 @@ def choose(ports, only):
     lines = {name: line for name, line in LINES.items() if name.startswith(only)}
     if not lines:
         sys.exit(f"no command begins with {' or '.join(only)}")
+    # Earlier releases count lag, create consumers and check XSETID in other ways.
+    version = re.search(rb"redis_version:([\d.]+)", Client(ports[0]).ask([b"INFO", b"server"]))[1]
+    if tuple(map(int, version.split(b"."))) < (7, 2, 11):
+        for name in {"XINFO", "XSETID"} & set(lines):
+            print(f"left out, since redis-server is older than 7.2.11: {name}")
+            del lines[name]
     for server, port in zip(("redis-server", "Gramme"), ports):
         missing = []
         for name, entry in zip(list(lines), Client(port).ask([b"COMMAND", b"INFO", *map(str.encode, lines)])):
