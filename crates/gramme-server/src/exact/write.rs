@@ -48,8 +48,8 @@ impl<'e> View<'e> {
         self.encoding == Encoding::Base64
     }
 
-    pub(crate) fn to_bytes(&self) -> Bytes {
-        serde_json::to_vec(self).expect("all names in the view are strings").into()
+    pub(crate) fn to_bytes(self) -> Bytes {
+        serde_json::to_vec(&self).expect("all names in the view are strings").into()
     }
 
     pub(super) fn string(&self, bytes: &[u8]) -> String {
