@@ -62,8 +62,8 @@ impl Element {
 
     /// Like [`Element::shown`], with the rules of streams for concurrent writes.
     fn shown_in(&self, kind: Kind, name: &[u8]) -> Bytes {
-        let is_contested = kind == Kind::Stream && self.versions.len() > 1;
-        is_contested.then(|| groups::resolve(name, &self.versions)).flatten().unwrap_or_else(|| self.shown())
+        let resolved = if kind == Kind::Stream { groups::resolve(name, &self.versions) } else { None };
+        resolved.unwrap_or_else(|| self.shown())
     }
 }
 

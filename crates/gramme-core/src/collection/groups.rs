@@ -57,7 +57,7 @@ impl Group {
     pub fn find(stream: &Elements, name: &[u8]) -> Option<Group> {
         let element = names::group(name);
         let mut group = Group::decode(Bytes::copy_from_slice(name), &stream.get(&element)?);
-        if stream.versions_of(&element).len() > 1 {
+        if merge::is_contested(stream.versions_of(&element)) {
             // Each side of a network partition has counted only its own deliveries.
             group.entries_read = entries::added(stream).checked_sub(group.count_unread(stream));
         }

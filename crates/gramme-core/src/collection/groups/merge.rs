@@ -10,6 +10,9 @@ use bytes::Bytes;
 
 /// Returns the value of a header or a group that was written concurrently. In other elements the last write wins.
 pub(in crate::collection) fn resolve(name: &[u8], versions: &[Version]) -> Option<Bytes> {
+    if !is_contested(versions) {
+        return None;
+    }
     let values = versions.iter().map(|version| &version.value);
     if *name == LAST {
         return values.map(|value| Header::decode(value)).reduce(Header::join).map(|header| header.encode());
@@ -22,6 +25,11 @@ pub(in crate::collection) fn resolve(name: &[u8], versions: &[Version]) -> Optio
     }
     let (epoch, position) = furthest.into_iter().min_by_key(|(_, position)| *position)?;
     Some(Group { name: Bytes::new(), position, entries_read: None, epoch }.encode())
+}
+
+/// Whether the versions of an element differ. A write that was retried at another node leaves equal ones.
+pub(super) fn is_contested(versions: &[Version]) -> bool {
+    versions.windows(2).any(|pair| pair[0].value != pair[1].value)
 }
 
 /// Marks the entries that lie at or before a group's position in `merged`, and that neither side has delivered or skipped. Also drops

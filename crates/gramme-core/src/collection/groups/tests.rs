@@ -128,6 +128,16 @@ fn what_either_side_has_delivered_is_not_delivered_again() {
 }
 
 #[test]
+fn a_write_that_two_nodes_have_taken_leaves_the_group_as_it_was_written() {
+    let mut a = Side::with([1, 2]);
+    let (mut b, group) = (a.fork(), Group { position: id(1), ..a.group() });
+    a.write(group.reset().into());
+    b.write(group.reset().into());
+    a.heal(&b);
+    assert_eq!(a.group(), group);
+}
+
+#[test]
 fn a_claim_survives_an_acknowledgement_that_has_not_seen_it() {
     let mut a = Side::with([1, 2]);
     a.read("ann", 2);
