@@ -3,11 +3,14 @@
 
 #[cfg(test)]
 mod answers;
+pub(crate) mod bitmaps;
 pub(crate) mod blocking;
 pub(crate) mod collections;
 pub(crate) mod expiry;
 pub(crate) mod generic;
 pub(crate) mod hashes;
+pub(crate) mod hyperloglogs;
+pub(crate) mod lcs;
 pub(crate) mod lists;
 pub(crate) mod sets;
 pub(crate) mod sort;

@@ -1,5 +1,8 @@
 //! What commands have made of one key.
 
+mod patch;
+mod registers;
+
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Edits, To};
 use gramme_core::record::{Content, Sibling};
@@ -79,6 +82,7 @@ impl Change {
                 Op::Add { by, named: false, sets_ttl: expires, expected_sum: counter::whole(&value) }
             }
             (None, _, None, Over::Same(stamp)) => Op::SetTtl { stamp, value },
+            (None, _, None, Over::Registers) => Op::AddRegisters(value),
             (None, content, None, _) => Op::from(content.clone()),
         };
         Put {
@@ -119,6 +123,8 @@ pub enum Over {
     /// The value with this stamp by itself, with another time to live. The stamp stays. So if others write the key
     /// meanwhile, their value is newer, and readers see it.
     Same(Stamp),
+    /// Like `Unchanged`, for a HyperLogLog that has all registers of what was read. It merges with what others have added.
+    Registers,
 }
 
 /// Makes the new content of a key.

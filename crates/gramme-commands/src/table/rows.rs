@@ -2,8 +2,10 @@
 
 use super::Run::{Door, Keys, Script, Strings};
 use super::{Entry, Needs, Places, Run};
+use crate::types::bitmaps::{self, fields};
 use crate::types::sorted_sets::{ranges, unions};
 use crate::types::{blocking, expiry, generic, hashes, lists, sets, sort, sorted_sets, streams, strings};
+use crate::types::{hyperloglogs, lcs};
 use gramme_core::gossip::user::Right::{Admin, Metrics, Read, Write};
 
 #[rustfmt::skip]
@@ -12,7 +14,6 @@ pub(super) const ROWS: &[Entry] = &[
     row("strlen", 2, READ_FAST, (ONE, READS), ("string", "2.2.0", "Returns the length of a string value."), "", Strings(strings::strlen)),
     row("getrange", 4, READ, (ONE, READS), ("string", "2.4.0", "Returns a part of a string value."), "", Strings(strings::getrange)),
     row("substr", 4, READ, (ONE, READS), ("string", "1.0.0", "Returns a part of a string value."), "", Strings(strings::getrange)),
-    row("getbit", 3, READ_FAST, (ONE, READS), ("bitmap", "2.2.0", "Returns a bit of a string value."), "", Strings(strings::getbit)),
     row("exists", -2, READ_FAST, (ALL, READS), ("generic", "1.0.0", "Determines whether one or more keys exist."),
         IN_PARTS, Keys(generic::exists)),
     row("touch", -2, READ_FAST, (ALL, READS), ("generic", "3.2.1", "Returns how many of the keys exist."),
@@ -58,6 +59,20 @@ pub(super) const ROWS: &[Entry] = &[
     row("append", 3, WRITE_FAST, (ONE, WRITES), ("string", "2.0.0", "Appends to the string value of a key."), "", Strings(strings::append)),
     row("setrange", 4, WRITE, (ONE, WRITES), ("string", "2.2.0", "Overwrites a part of a string value."), "", Strings(strings::setrange)),
     row("msetnx", -3, WRITE, (PAIRS, WRITES), ("string", "1.0.1", "Sets the string values of one or more keys if none of them exists."), "", Keys(strings::msetnx)),
+    row("lcs", -3, READ, (PAIR, READS), ("string", "7.0.0", "Finds the longest common subsequence of two strings."), "", Keys(lcs::lcs)),
+
+    row("getbit", 3, READ_FAST, (ONE, READS), ("bitmap", "2.2.0", "Returns a bit of a string value."), BITS, Strings(bitmaps::getbit)),
+    row("setbit", 4, WRITE, (ONE, BOTH), ("bitmap", "2.2.0", "Sets or clears a bit of a string value, and returns the one before."), BITS, Strings(bitmaps::setbit)),
+    row("bitcount", -2, READ, (ONE, READS), ("bitmap", "2.6.0", "Counts the set bits of a string value."), BITS, Strings(bitmaps::bitcount)),
+    row("bitpos", -3, READ, (ONE, READS), ("bitmap", "2.8.7", "Finds the first set or clear bit of a string value."), BITS, Strings(bitmaps::bitpos)),
+    row("bitop", -4, WRITE, (FROM_SECOND, BOTH), ("bitmap", "2.6.0", "Stores the result of a bitwise operation on strings."), BITS, Keys(bitmaps::bitop)),
+    row("bitfield", -2, WRITE, (ONE, BOTH), ("bitmap", "3.2.0", "Reads and changes integers at any bits of a string value."), BITS, Strings(fields::bitfield)),
+    row("bitfield_ro", -2, READ_FAST, (ONE, READS), ("bitmap", "6.0.0", "Reads integers at any bits of a string value."), BITS, Strings(fields::bitfield_ro)),
+
+    row("pfadd", -2, WRITE_FAST, (ONE, BOTH), ("hyperloglog", "2.8.9", "Adds elements to a HyperLogLog."), UNCACHED, Keys(hyperloglogs::pfadd)),
+    row("pfcount", -2, READ, (ALL, READS), ("hyperloglog", "2.8.9", "Estimates how many different elements were added to HyperLogLogs."), UNCACHED, Keys(hyperloglogs::pfcount)),
+    row("pfmerge", -2, WRITE, (ALL, BOTH), ("hyperloglog", "2.8.9", "Adds the elements of HyperLogLogs to another."), UNCACHED, Keys(hyperloglogs::pfmerge)),
+
     row("hset", -4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets fields of a hash."), "", Keys(hashes::hset)),
     row("hmset", -4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets fields of a hash."), "", Keys(hashes::hmset)),
     row("hdel", -3, &["write", "fast"], (ONE, BOTH), ("hash", "2.0.0", "Removes fields of a hash."), "", Keys(hashes::hdel)),
@@ -295,6 +310,8 @@ const fn row(
 const READ: &[&str] = &["readonly"];
 const IN_PARTS: &str = "With more than 65,536 arguments it runs in several atomic parts.";
 const WAITS: &str = "Waiting clients are served in order only within a node; see Queues.";
+const BITS: &str = "A bitmap is as limited as any value: 8,388,608 bits by default; see Bitmaps.";
+const UNCACHED: &str = "PFCOUNT does not store its result in the value; see HyperLogLogs.";
 const SORTS: &str = "ALPHA sorts by bytes, whatever the language.";
 const SCANS: &str = "Any node can go on from a cursor; see Scans of collections.";
 const SORTED: &str = "Elements come in the order of their bytes.";
@@ -325,6 +342,7 @@ const NONE: Places = Places::Nowhere;
 const ONE: Places = Places::At(1, 1, 1);
 const ALL: Places = Places::At(1, -1, 1);
 const SECOND: Places = Places::At(2, 2, 1);
+const FROM_SECOND: Places = Places::At(2, -1, 1);
 /// Behind their number.
 const COUNTED: Places = Places::Counted(1);
 /// Behind the keys stands a time.

@@ -1,4 +1,4 @@
-//! The commands of Redis's group "string", and GETBIT: each reads its arguments and returns what to do with its keys.
+//! The commands of Redis's group "string": each reads its arguments and returns what to do with its keys.
 
 use crate::Access;
 use crate::action::{Action, WRONG_TYPE, value_of};
@@ -36,17 +36,6 @@ pub(crate) fn getrange(args: &[Bytes]) -> Result<Action, Reply> {
         let (from, to) = (place(start), place(end).min(len - 1));
         let is_empty = from > to || (start < 0 && end < 0 && start > end);
         Reply::Value(if is_empty { Bytes::new() } else { value.slice(from as usize..=to as usize) })
-    }))
-}
-
-/// `GETBIT key offset`. Bit 0 is the highest bit of the first byte.
-pub(crate) fn getbit(args: &[Bytes]) -> Result<Action, Reply> {
-    let Some(offset) = integer(&args[2]).ok().and_then(|offset| u32::try_from(offset).ok()) else {
-        return Err(Reply::err("bit offset is not an integer or out of range"));
-    };
-    Ok(Action::look(move |draft| {
-        let byte = draft.current(0).bytes().get(offset as usize / 8).copied().unwrap_or_default();
-        Reply::Integer((byte >> (7 - offset % 8) & 1).into())
     }))
 }
 

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use gramme_wire::resp::Reply;
 
 pub(super) fn with_draft<T>(test: impl FnOnce(&mut Draft<'_>) -> T) -> T {
-    test(&mut draft(&mut Found::new(), 1000))
+    let mut found = Found::new();
+    let mut draft = draft(&mut found, 1000);
+    draft.level = gramme_core::gossip::level::LEVEL;
+    test(&mut draft)
 }
 
 pub(super) fn call<W: AsRef<[u8]>>(draft: &mut Draft<'_>, words: impl IntoIterator<Item = W>) -> Reply {

@@ -23,7 +23,10 @@ pub const NUMBERS: u64 = 1 << 4;
 /// The level from which streams can have consumer groups.
 pub const GROUPS_FROM: u32 = 3;
 
-/// The feature of level 3: streams with consumer groups and counters.
+/// The level from which clients can add to HyperLogLogs.
+pub const HYPERLOGLOGS_FROM: u32 = 3;
+
+/// The feature of level 3: streams with consumer groups and counters, and HyperLogLogs that merge.
 pub const GROUPS: u64 = 1 << 7;
 
 /// What a node says of itself if its data directory was made by a release that knows a level, from level 1. If all first

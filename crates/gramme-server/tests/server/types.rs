@@ -52,7 +52,7 @@ fn a_value_is_read_and_changed_in_parts() {
             ("GETBIT k 79", ":0"),
             ("GETBIT k 4294967295", ":0"),
             ("GETBIT none 0", ":0"),
-            ("ACL CAT bitmap", "[getbit]"),
+            ("ACL CAT bitmap", "[bitcount bitfield bitfield_ro bitop bitpos getbit setbit]"),
             ("GETBIT k 4294967296", "-ERR bit offset is not an integer or out of range"),
             ("GETBIT k 01", "-ERR bit offset is not an integer or out of range"),
             ("SETRANGE k 5 Gramme", ":11"),

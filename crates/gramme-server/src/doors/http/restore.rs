@@ -25,9 +25,10 @@ use gramme_core::backup::Rows;
 use gramme_core::bucket::{Level, Mode};
 use gramme_core::codec::decode_record;
 use gramme_core::collection::entries;
+use gramme_core::gossip::level::HYPERLOGLOGS_FROM;
 use gramme_core::limits::{RESTORE_BYTES_MAX, VALUE_BYTES_DEFAULT_MAX, restore_ms};
 use gramme_core::record::Content;
-use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, ring};
+use gramme_core::{Context, Dot, Key, Record, RequestId, Sibling, collection, hyperloglog, ring};
 use gramme_node::request::{self, Call, Get, Listed, Restore};
 use gramme_wire::Reason;
 use gramme_wire::{Expect, Op, Put};
@@ -135,6 +136,11 @@ fn way_of(query: &[(String, Vec<u8>)]) -> Result<Way, Problem> {
 /// Joins a row as it is. If the key cannot be read before or after the join, it counts as changed.
 async fn join(service: &Service, row: Row) -> Result<Given, Problem> {
     let (key, record, timeout_ms) = (row.key.clone(), decoded(service, &row).await?, time_for(&row));
+    if hyperloglog::siblings::has_additions(&record) && !service.reaches_level(HYPERLOGLOGS_FROM).await {
+        return Err(Problem::bad_request(
+            "older releases cannot merge this HyperLogLog: once all nodes are up and run this release, run `gramme cluster upgrade`",
+        ));
+    }
     let before = glance(service, &key, timeout_ms).await.ok();
     let call = Call::new(
         timeout_ms,

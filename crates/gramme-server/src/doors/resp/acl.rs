@@ -156,7 +156,7 @@ fn password(bits: usize) -> Reply {
 }
 
 const SUBCOMMANDS: [&str; 8] = ["whoami", "users", "list", "getuser", "setuser", "deluser", "cat", "genpass"];
-const CATEGORIES: [&str; 15] = [
+const CATEGORIES: [&str; 16] = [
     "read",
     "write",
     "fast",
@@ -164,6 +164,7 @@ const CATEGORIES: [&str; 15] = [
     "keyspace",
     "string",
     "bitmap",
+    "hyperloglog",
     "hash",
     "set",
     "sortedset",

@@ -89,7 +89,7 @@ impl Work<'_, '_> {
                 let held = found.and_then(|got| current(got).sibling()).and_then(elements_of);
                 (None, Some(Expect::Elements(Expected::of(held.map(|it| &**it), edits, *index))))
             }
-            (None, Over::Unchanged | Over::Elements(_)) => {
+            (None, Over::Unchanged | Over::Registers | Over::Elements(_)) => {
                 (None, Some(found.map_or(Expect::Absent, unchanged)))
             }
         };

@@ -1,5 +1,7 @@
 //! Both sides of a network partition keep working, and their writes merge afterwards.
 
+mod bits;
+
 use super::keyspace::scan;
 use super::network::Network;
 use super::{call, eventually, race, send};

@@ -1,0 +1,111 @@
+//! PFADD, PFCOUNT and PFMERGE. [`gramme_core::hyperloglog`] has the format, and merges what two sides of a network partition add.
+
+mod estimate;
+
+use crate::Draft;
+use crate::action::{Action, WRONG_TYPE};
+use bytes::Bytes;
+use gramme_core::gossip::level::HYPERLOGLOGS_FROM;
+use gramme_core::hyperloglog::{Corrupt, HyperLogLog, REGISTERS, Union};
+use gramme_core::limits::VISIT_BYTES;
+use gramme_wire::resp::Reply;
+
+/// `PFADD key [element...]`: returns whether the key is new or a register has changed.
+///
+/// It writes the key in any case: the registers may come from a write that has failed, and is on one disk only.
+pub(crate) fn pfadd(args: &[Bytes]) -> Result<Action, Reply> {
+    let elements = args[2..].to_vec();
+    Ok(Action::change(move |draft| add(draft, &elements).unwrap_or_else(|error| error)))
+}
+
+/// `PFCOUNT key [key...]`. Unlike Redis it does not store the count in the value, so that it is only a read.
+pub(crate) fn pfcount(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::look(|draft| count(draft).map_or_else(|error| error, Reply::Integer)))
+}
+
+/// `PFMERGE destination [source...]`.
+pub(crate) fn pfmerge(_: &[Bytes]) -> Result<Action, Reply> {
+    Ok(Action::change(|draft| merge(draft).unwrap_or_else(|error| error)))
+}
+
+fn add(draft: &mut Draft<'_>, elements: &[Bytes]) -> Result<Reply, Reply> {
+    require_level(draft)?;
+    let found = read(draft, 0)?;
+    let (mut has_changed, mut value) = (found.is_none(), found.unwrap_or_default());
+    draft.budget.visit(elements.iter().map(|element| 1 + element.len() / VISIT_BYTES).sum())?;
+    // A search in the sparse encoding is slow, so a long command makes none for an element that it repeats.
+    let mut raised = vec![0; if elements.len() > FEW_ELEMENTS { REGISTERS } else { 0 }];
+    for (index, rank) in elements.iter().map(|element| estimate::register_of(element)) {
+        match raised.get_mut(index) {
+            Some(earlier) if *earlier >= rank => continue,
+            Some(earlier) => *earlier = rank,
+            None => {}
+        }
+        has_changed |= value.raise(index, rank).map_err(corrupt)?;
+    }
+    if has_changed {
+        value.invalidate_count();
+    }
+    draft.add_registers(0, value.into_bytes());
+    Ok(Reply::Integer(has_changed.into()))
+}
+
+fn count(draft: &Draft<'_>) -> Result<i64, Reply> {
+    if draft.len() == 1
+        && let Some(count) = read(draft, 0)?.map_or(Some(0), |value| value.cached_count())
+    {
+        return Ok(count);
+    }
+    Ok(estimate::cardinality(union(draft)?.ranks()))
+}
+
+fn merge(draft: &mut Draft<'_>) -> Result<Reply, Reply> {
+    require_level(draft)?;
+    let union = union(draft)?;
+    let mut value = read(draft, 0)?.unwrap_or_default();
+    value.include(&union).map_err(corrupt)?;
+    draft.add_registers(0, value.into_bytes());
+    Ok(Reply::Ok)
+}
+
+/// A node of an older release would show only one of two siblings, and drop the other at its next EXPIRE.
+fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
+    if draft.level >= HYPERLOGLOGS_FROM {
+        return Ok(());
+    }
+    Err(Reply::Unsupported(
+        "PFADD and PFMERGE need a bucket of mode lww, and formats that older releases cannot read: once all nodes are up and run this release, run `gramme cluster upgrade`".into(),
+    ))
+}
+
+/// Returns the union of all keys of the command.
+fn union(draft: &Draft<'_>) -> Result<Union, Reply> {
+    let mut union = Union::default();
+    for at in 0..draft.len() {
+        if let Some(value) = read(draft, at)? {
+            draft.budget.visit(VISITS_PER_KEY + draft.current(at).bytes().len() / VISIT_BYTES)?;
+            union.add(&value).map_err(corrupt)?;
+        }
+    }
+    Ok(union)
+}
+
+fn read(draft: &Draft<'_>, at: usize) -> Result<Option<HyperLogLog>, Reply> {
+    let current = draft.current(at);
+    if current.kind().is_some() {
+        return Err(Reply::Error(WRONG_TYPE.into()));
+    }
+    let invalid = || Reply::Error("WRONGTYPE Key is not a valid HyperLogLog string value.".into());
+    current.value().map(|value| HyperLogLog::parse(value).ok_or_else(invalid)).transpose()
+}
+
+fn corrupt(_: Corrupt) -> Reply {
+    Reply::Error("INVALIDOBJ Corrupted HLL object detected".into())
+}
+
+const FEW_ELEMENTS: usize = 16;
+/// What a pass over the registers of one key counts for.
+const VISITS_PER_KEY: usize = 128;
+
+#[cfg(test)]
+mod tests;
