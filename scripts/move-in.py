@@ -4,7 +4,7 @@ both when the clients have stopped. Then it does the same with a dump, into anot
 
     scripts/move-in.py [--keys 100000] [--seed N]
 
-The keys have all types that Gramme knows, in three databases, with binary names and times to live. After the first import some keys are
+The keys have all types that Gramme knows, also bitmaps and HyperLogLogs, in three databases, with binary names and times to live. After the first import some keys are
 changed and deleted at the server, and one is changed in the cluster, which must stay. GRAMME names the program to test:
 target/release/gramme if not set, or target/debug/gramme if that is missing. Needs redis-server.
 """
@@ -79,7 +79,9 @@ def write(dice, number):
         lambda: [b"ZADD", key, *(part for it in some for part in (dice.choice([it, it / 3, "-inf", "1e300"]), b"member %d" % it))],
         lambda: [b"RPUSH", key, *(text() for _ in some)],
         lambda: [b"XADD", key, b"*", b"event", text(), b"event", text()],
-    ][number // 5 % 6]()
+        lambda: [b"PFADD", key, *(text() for _ in range(10 * len(some)))],
+        lambda: [b"BITFIELD", key, *(part for _ in some for part in (b"SET", b"u1", dice.randrange(100_000), 1))],
+    ][number // 5 % 8]()
     lives = [[b"PEXPIRE", key, dice.randrange(600_000, 10**9)]] if dice.random() < 0.3 else []
     return [[b"DEL", key], fill, *lives]
 
@@ -110,6 +112,10 @@ def held(port):
             now = time.time()
             lives = client.ask(*([b"PTTL", key] for key in some))
             for key, kind, content, ttl in zip(some, kinds, contents, lives):
+                if kind == b"string" and content.startswith(b"HYLL"):  # with two keys Redis does not store the count
+                    content = [content, client.ask([b"PFCOUNT", key, key])]
+                elif kind == b"string" and len(content) > 100:
+                    content = [content, client.ask([b"BITCOUNT", key], [b"BITPOS", key, 1])]
                 if kind in (b"set", b"hash"):  # in any order
                     step = 2 if kind == b"hash" else 1
                     content = sorted(content[it:it + step] for it in range(0, len(content), step))

@@ -26,8 +26,9 @@ pub fn check_reads_durable(history: &[Operation], finals: &[Operation]) -> Vec<A
     let lost_read = |operation: &&Operation| {
         operation.commands_with_replies().find_map(|(words, reply)| {
             let [name, key] = &words[..] else { return None };
-            let size =
-                *sizes.get(key.as_str()).filter(|_| matches!(name.as_str(), "GET" | "SCARD" | "HLEN"))?;
+            let size = *sizes
+                .get(key.as_str())
+                .filter(|_| matches!(name.as_str(), "GET" | "SCARD" | "HLEN" | "PFCOUNT"))?;
             (reply.number()? > size).then(|| format!("{key} ends at {size}, after this read:\n  {operation}"))
         })
     };

@@ -11,6 +11,7 @@ pub(super) enum Collection {
     Set,
     SortedSet,
     Hash,
+    HyperLogLog,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +77,7 @@ fn of_command<'a>(words: &'a [String], reply: &'a Reply) -> Vec<(String, Change<
         (&["RPUSH" | "LPUSH", key, element], _) => vec![(key, Change::Insert(Collection::List, element))],
         (&["SADD", key, member], _) => vec![(key, Change::Insert(Collection::Set, member))],
         (&["ZADD", key, _, member], _) => vec![(key, Change::Insert(Collection::SortedSet, member))],
+        (&["PFADD", key, element], _) => vec![(key, Change::Insert(Collection::HyperLogLog, element))],
         (&["HSET", key, field, _], _) => vec![(key, Change::Insert(Collection::Hash, field))],
         (&["LMOVE", from, to, ..], Reply::Text(element)) => {
             vec![(from, Change::Remove(Some(element))), (to, Change::Insert(Collection::List, element))]

@@ -4,6 +4,7 @@
 //! * A value that shows was written before, and its write was not `not_applied`.
 //! * In the end a collection has every acknowledged element that nobody can have removed. A list has no element more
 //!   often than it was pushed.
+//! * In the end a HyperLogLog that nobody has deleted counts every acknowledged element.
 //! * In the end a counter has every acknowledged addition once, and each uncertain one at most once. An addition in a
 //!   transaction over several keys may count twice if a process has ended.
 //! * In the end a string that nobody has deleted has a value that no acknowledged write has replaced.
@@ -28,6 +29,7 @@ pub fn final_reads(history: &[Operation]) -> Vec<Request> {
             Change::Insert(Collection::SortedSet, _) => ("ZRANGE", &["0", "-1"]),
             Change::Insert(Collection::Set, _) => ("SMEMBERS", &[]),
             Change::Insert(Collection::Hash, _) => ("HKEYS", &[]),
+            Change::Insert(Collection::HyperLogLog, _) => ("PFCOUNT", &[]),
             Change::Remove(_) | Change::Clear | Change::ClearByPrefix => continue,
         };
         let words = [name, &effect.key].iter().chain(range).map(|word| (*word).to_owned()).collect();
@@ -138,6 +140,8 @@ fn check_key(key: &str, effects: &[&Effect<'_>], value: &Reply, excuses: Excuses
         check_counter(key, effects, value, excuses.has_crashes)
     } else if all(|change| matches!(change, Change::Store(_))) {
         check_string(key, effects, value, excuses.clock_error)
+    } else if all(|change| matches!(change, Change::Insert(Collection::HyperLogLog, _))) {
+        check_hyperloglog(key, effects, value)
     } else if all(|change| matches!(change, Change::Insert(..) | Change::Remove(_))) {
         check_collection(key, effects, value)
     } else {
@@ -218,6 +222,25 @@ fn check_string(key: &str, effects: &[&Effect<'_>], value: &Reply, clock_error: 
     lost.map(|write| {
         (AnomalyKind::Lost, format!("{key} ends as {value}, which this write has replaced:\n  {write}"))
     })
+}
+
+fn check_hyperloglog(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Finding> {
+    let (mut acknowledged, mut sent) = (BTreeSet::new(), BTreeSet::new());
+    for effect in effects {
+        let Change::Insert(_, element) = effect.change else { continue };
+        acknowledged.extend(effect.is_acknowledged.then_some(element));
+        sent.insert(element);
+    }
+    let (least, most) = (acknowledged.len() as i64, sent.len() as i64);
+    let kind = match value.number() {
+        Some(count) if count > most => AnomalyKind::Phantom,
+        Some(count) if count >= least => return None,
+        _ => AnomalyKind::Lost,
+    };
+    Some((
+        kind,
+        format!("{key} counts {value} in the end, of {most} elements of which {least} were acknowledged"),
+    ))
 }
 
 fn check_collection(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option<Finding> {

@@ -18,7 +18,7 @@ struct Entry {
     /// The value of a string.
     text: Option<Rc<str>>,
     list: VecDeque<Rc<str>>,
-    /// The fields of a hash, or the members of a set or a sorted set.
+    /// The fields of a hash, the members of a set, a sorted set or a HyperLogLog, or the set bits of a bitmap.
     members: BTreeMap<Rc<str>, Rc<str>>,
     expires: Option<Interval>,
 }
@@ -111,7 +111,33 @@ impl Execution {
             ["INCR", key] => self.add(key, 1),
             ["INCRBY", key, amount] => self.add(key, integer(amount)),
             ["DECRBY", key, amount] => self.add(key, -integer(amount)),
+            [name, ..] if name.starts_with("PF") || name.contains("BIT") => self.call_on_bits(words),
+            // The workload's times to live end long after the run.
+            ["PEXPIRE", key, _] => Reply::Integer(self.entry(key).is_some().into()),
             _ => self.call_on_collection(words),
+        }
+    }
+
+    fn call_on_bits(&mut self, words: &[&str]) -> Reply {
+        let union = |keys: &[&str]| -> BTreeMap<Rc<str>, Rc<str>> {
+            keys.iter().filter_map(|key| self.entry(key)).flat_map(|entry| entry.members.clone()).collect()
+        };
+        match *words {
+            ["PFADD", key, element] => self.call(&["SADD", key, element]),
+            ["PFCOUNT" | "BITCOUNT", ref keys @ ..] => Reply::Integer(union(keys).len() as i64),
+            ["PFMERGE", key, ..] => {
+                let members = union(&words[1..]);
+                self.change(key, |entry| entry.members = members);
+                Reply::ok()
+            }
+            ["SETBIT", key, offset, "0"] => self.call(&["SREM", key, offset]),
+            ["SETBIT", key, offset, "1"] => {
+                Reply::Integer((self.call(&["SADD", key, offset]) == Reply::Integer(0)).into())
+            }
+            ["BITFIELD", key, "INCRBY", "u32", _, amount] => {
+                Reply::Array(vec![self.add(key, integer(amount))])
+            }
+            _ => unknown(words),
         }
     }
 

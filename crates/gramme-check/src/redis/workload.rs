@@ -32,10 +32,12 @@ pub enum Mix {
     Journal,
     /// A script of 100,000 Lua instructions among short commands on its keys.
     SlowScript,
+    /// HyperLogLogs and bitmaps.
+    Visitors,
 }
 
 impl Mix {
-    pub const ALL: [Mix; 10] = [
+    pub const ALL: [Mix; 11] = [
         Mix::Registers,
         Mix::Transfers,
         Mix::Ledger,
@@ -46,6 +48,7 @@ impl Mix {
         Mix::Counter,
         Mix::Journal,
         Mix::SlowScript,
+        Mix::Visitors,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -60,6 +63,7 @@ impl Mix {
             Mix::Counter => "counter",
             Mix::Journal => "journal",
             Mix::SlowScript => "slow-script",
+            Mix::Visitors => "visitors",
         }
     }
 }

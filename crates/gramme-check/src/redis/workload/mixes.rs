@@ -8,6 +8,10 @@ use crate::redis::scripts::{LOWEST_BALANCE, Script};
 const SLOW_TURNS: &str = "50000";
 const ACCOUNTS: u64 = 3;
 const REGISTERS: u64 = 4;
+/// The elements `v0` to `v95` have different registers in a HyperLogLog, which therefore counts them exactly.
+const VISITORS: u64 = 96;
+/// How many of them a client adds to one key. No other of the first eight clients adds the same.
+const VISITS_PER_KEY: u64 = 12;
 
 /// The common prefix of a group's keys.
 pub(super) struct Keys(pub(super) String);
@@ -45,6 +49,7 @@ pub(super) struct Client {
     index: usize,
     pub(super) rng: Rng,
     tokens: u64,
+    visits: u64,
     awaiting: Option<Awaiting>,
     /// The requests that the client sends before it begins anything new, the last one first.
     planned: Vec<Request>,
@@ -52,7 +57,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(index: usize, rng: Rng) -> Client {
-        Client { index, rng, tokens: 0, awaiting: None, planned: Vec::new() }
+        Client { index, rng, tokens: 0, visits: 0, awaiting: None, planned: Vec::new() }
     }
 
     pub(super) fn follow_up(&mut self) -> Option<Request> {
@@ -97,6 +102,7 @@ impl Client {
             Mix::Counter => self.counter(keys),
             Mix::Journal => self.journal(keys),
             Mix::SlowScript => self.slow_script(keys),
+            Mix::Visitors => self.visitors(keys),
         }
     }
 
@@ -254,6 +260,30 @@ impl Client {
             5 => command(&["RPUSH", &list, &entry]),
             6 => command(&["HSET", &hash, &entry, "1"]),
             _ => multi(&[&["SCARD", &a], &["SCARD", &b], &["LLEN", &list], &["HLEN", &hash]]),
+        }
+    }
+
+    fn visitors(&mut self, keys: &Keys) -> Request {
+        let day = keys.numbered("day", self.visits / VISITS_PER_KEY);
+        let (recent, week, seen) = (keys.named("recent"), keys.named("week"), keys.named("seen"));
+        let visitor =
+            format!("v{}", (self.index as u64 * VISITS_PER_KEY + self.visits % VISITS_PER_KEY) % VISITORS);
+        let bit = self.rng.below(12).to_string();
+        let kind = self.rng.below(20);
+        self.visits += u64::from(kind < 8);
+        match kind {
+            0..=5 => command(&["PFADD", &day, &visitor]),
+            6 => pipeline(&[&["PFADD", &day, &visitor], &["PFCOUNT", &day]]),
+            7 => multi(&[&["PFADD", &day, &visitor], &["SETBIT", &seen, &bit, "1"]]),
+            8 => command(&["PFCOUNT", &day]),
+            9 | 10 => command(&["PEXPIRE", &day, "2000000000000"]),
+            11 | 12 => command(&["PFADD", &recent, &visitor]),
+            13 => command(&["DEL", &recent]),
+            14 => command(&["PFMERGE", &week, &recent]),
+            15 => command(&["PFCOUNT", &week, &recent]),
+            16 | 17 => command(&["SETBIT", &seen, &bit, &self.rng.below(2).to_string()]),
+            18 => command(&["BITCOUNT", &seen]),
+            _ => command(&["BITFIELD", &keys.named("hits"), "INCRBY", "u32", "#1", "1"]),
         }
     }
 
