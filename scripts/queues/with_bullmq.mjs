@@ -46,7 +46,7 @@ class Sender {
       const outcomes = await Promise.allSettled(open.map(async (request) => results.set(request, await request(this.clients))));
       const failure = outcomes.find((outcome) => outcome.status === 'rejected');
       if (!failure) return requests.map((request) => results.get(request));
-      if (EXACTLY_ONCE) throw failure.reason;
+      if (EXACTLY_ONCE) throw new Error(`a request failed: ${failure.reason}`);
       console.error(`a request is sent again: ${failure.reason}`);
       await Promise.allSettled(Object.values(this.clients).map((client) => client.close()));
       await sleep(100);

@@ -81,7 +81,8 @@ await show('deduplicate', async () => {
   return [first.id === second.id, await queue.remove(first.id)]
 })
 await show('count', () => queue.getJobCounts())
-await show('list workers', async () => (await queue.getWorkers()).length)
+// CLIENT LIST knows only the clients of the node that is asked.
+await show('list the workers of a node', () => new Queue('paint', { connection: { url: workerUrl } }).getWorkersCount())
 await show('schedule', async () => {
   const before = await queue.getCompletedCount()
   await queue.upsertJobScheduler('often', { every: 100, limit: 3 }, { name: 'sign' })

@@ -31,15 +31,16 @@ http {
 """
 
 
-def send(port: int, method: str, path: str, body: str | None = None, **headers: str) -> http.client.HTTPResponse:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
+def send(port: int, method: str, path: str, body: str | None = None, timeout: float = 30, **headers: str) -> http.client.HTTPResponse:
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
     connection.request(method, path, body, {name.replace("_", "-"): value for name, value in headers.items()})
     return connection.getresponse()
 
 
 def is_ready(port: int) -> bool:
-    with contextlib.suppress(ConnectionError):
-        return send(port, "POST", "/pub?id=probe", "probe").status in (201, 202)
+    """nchan may never answer a request that comes while it connects to its store."""
+    with contextlib.suppress(ConnectionError, TimeoutError):
+        return send(port, "POST", "/pub?id=probe", "probe", timeout=2).status in (201, 202)
     return False
 
 
