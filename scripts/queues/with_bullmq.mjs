@@ -9,7 +9,8 @@ const { FlowProducer, Queue, UnrecoverableError, Worker } = createRequire(import
 const { NODES = '', DONE = '', EXACTLY_ONCE, REDELIVER_MS } = process.env;
 const JOBS = Number(process.env.JOBS);
 const nodes = NODES.split(',');
-const SENDERS = 6;
+// A short run has fewer jobs in flight, so that a debug build keeps up.
+const [SENDERS, CONCURRENCY] = JOBS < 300 ? [3, 4] : [6, 50];
 const BATCH = 10;
 const DELAY_MS = 200;
 
@@ -148,7 +149,7 @@ async function run(job) {
 function work() {
   const options = {
     connection: { url: `redis://${nodes[0]}` },
-    concurrency: 50,
+    concurrency: CONCURRENCY,
     lockDuration: Number(REDELIVER_MS),
     stalledInterval: Math.min(Number(REDELIVER_MS), 30_000),
     maxStalledCount: 100, // one job may meet several faults
