@@ -65,6 +65,10 @@ fn a_subscriber_is_told_as_redis_tells() {
             ("MULTI", "+OK"),
             ("SUBSCRIBE news", "-ERR Command not allowed inside a transaction"),
             ("DISCARD", "+OK"),
+            ("MULTI", "+OK"),
+            ("UNSUBSCRIBE news", "+QUEUED"),
+            ("GET result", "+QUEUED"),
+            ("EXEC", "[[unsubscribe news :0] 1]"),
         ],
     );
     assert_eq!(redis.hear(), "[message news done]");

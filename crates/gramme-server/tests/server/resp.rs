@@ -304,10 +304,19 @@ fn clients_shake_hands_in_either_protocol() {
         "loading:0",
         "role:master",
         "redis_mode:standalone",
-        "cluster_enabled:1",
+        "cluster_enabled:0",
         "maxmemory_policy:noeviction",
     ] {
         assert!(info.contains(line), "INFO lacks {line}:\n{info}");
+    }
+    // Only clients that may be an old redis-py hear of a cluster.
+    let mut nameless = Redis::connect(cluster.resp(0));
+    assert!(nameless.ask("INFO").contains("cluster_enabled:1"));
+    assert!(nameless.ask("INFO all").contains("cluster_enabled:0"));
+    redis.ask("CLIENT SETINFO LIB-NAME redis-py");
+    for (version, line) in [("5.0.3", "cluster_enabled:1"), ("5.1.0", "cluster_enabled:0")] {
+        redis.ask(&format!("CLIENT SETINFO LIB-VER {version}"));
+        assert!(redis.ask("INFO").contains(line), "{version}");
     }
     let server = redis.ask("INFO server");
     assert!(server.contains("redis_version") && !server.contains("role:master"), "{server}");

@@ -48,7 +48,7 @@ impl Queue {
         let bytes = self.bytes + args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
         // CLIENT REPLY would leave holes in the reply of EXEC.
         let mutes = entry.name == "client" && args[1].eq_ignore_ascii_case(b"reply");
-        let refusal = if entry.is_alone() || mutes {
+        let refusal = if entry.is_alone() && !entry.name.ends_with("unsubscribe") || mutes {
             Reply::err("Command not allowed inside a transaction")
         } else if let Some(unknown) = bad_subcommand(entry, args) {
             unknown
@@ -168,8 +168,27 @@ pub(super) fn exec<'a>(session: &'a mut Session, shard: &'a ShardHandle, _: &'a 
         if result.is_err() {
             session.scope = before;
         }
-        result.map_or_else(|refusal| refusal, Reply::Array)
+        result.map_or_else(|refusal| refusal, reply_of_exec)
     })
+}
+
+/// UNSUBSCRIBE replies with the messages that still wait for the client. They must come before the array, which has no place for them.
+fn reply_of_exec(mut replies: Vec<Reply>) -> Reply {
+    let mut messages = Vec::new();
+    for reply in &mut replies {
+        if let Reply::Several(parts) = reply {
+            messages.extend(parts.extract_if(.., |part| is_message(part)));
+        }
+    }
+    if messages.is_empty() {
+        return Reply::Array(replies);
+    }
+    messages.push(Reply::Array(replies));
+    Reply::Several(messages)
+}
+
+fn is_message(reply: &Reply) -> bool {
+    matches!(reply, Reply::Push(parts) if matches!(parts.first(), Some(Reply::Value(kind)) if kind.ends_with(b"message")))
 }
 
 /// The room that each command has in the reply of EXEC, however large the replies before it are: enough for an error.

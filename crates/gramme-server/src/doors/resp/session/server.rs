@@ -16,13 +16,17 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 /// `INFO [section...]`.
-pub(in crate::doors::resp) async fn info(service: &Arc<Service>, args: &[Bytes]) -> Reply {
+pub(in crate::doors::resp) async fn info(
+    session: &super::Session,
+    service: &Arc<Service>,
+    args: &[Bytes],
+) -> Reply {
     let wanted: Vec<String> = args[1..].iter().map(word).collect();
     let all =
         wanted.is_empty() || wanted.iter().any(|name| matches!(&**name, "all" | "everything" | "default"));
     let mut text = String::new();
     let is_wanted = |name: &str| all || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name));
-    let mut sections = sections(service).await;
+    let mut sections = sections(service, wanted.is_empty() && may_be_old_redis_py(session)).await;
     if is_wanted("Keyspace") {
         sections.push(("Keyspace", Figures::sizes(service).await));
     }
@@ -41,7 +45,14 @@ pub(in crate::doors::resp) async fn info(service: &Arc<Service>, args: &[Bytes])
     Reply::Verbatim(text)
 }
 
-async fn sections(service: &Service) -> Vec<(&'static str, Vec<Line>)> {
+/// Up to some release of 5.0, redis-py refuses cluster mode unless a bare INFO says `cluster_enabled:1`. Before 5.0 it names no library.
+fn may_be_old_redis_py(session: &super::Session) -> bool {
+    let state = session.listed.client().state();
+    state.library.is_empty()
+        || state.library.starts_with(b"redis-py") && state.library_version.starts_with(b"5.0.")
+}
+
+async fn sections(service: &Service, claims_cluster: bool) -> Vec<(&'static str, Vec<Line>)> {
     let shards = service.statuses().await;
     let stats = service.store.stats();
     let tally = RedisTally::of(&service.metrics.tallies());
@@ -101,9 +112,8 @@ async fn sections(service: &Service) -> Vec<(&'static str, Vec<Line>)> {
         ),
         ("CPU", cpu_lines()),
         ("Replication", vec![("role", "master".into()), ("connected_slaves", "0".into())]),
-        // redis-py before 5.1 refuses cluster mode without this. `redis_mode` stays `standalone`, since
-        // StackExchange.Redis has only database 0 in a cluster.
-        ("Cluster", vec![("cluster_enabled", "1".into())]),
+        // `redis_mode` is always `standalone`, since StackExchange.Redis has only database 0 in a cluster.
+        ("Cluster", vec![("cluster_enabled", u8::from(claims_cluster).to_string())]),
         (
             "Gramme",
             vec![
