@@ -117,6 +117,8 @@ def same(one, other):
         return True  # 2^63 in a script, whose numbers are not exact there
     if isinstance(one, bytes) and {one, other} == {b"0", b"-0"}:
         return True  # scores: since 7.2 Redis keeps 0 for both in a small sorted set
+    if isinstance(one, bytes) and one.startswith(b"HYLL"):
+        return one[:8] + one[16:] == other[:8] + other[16:]  # without the count that Redis's PFCOUNT stores
     return one == other or isinstance(one, bytes) and nearly(one, other)
 
 

@@ -29,6 +29,25 @@ DECR string
 INCRBY string number
 DECRBY string number
 INCRBYFLOAT string fraction
+LCS string string [LEN] [IDX] [MINMATCHLEN index] [WITHMATCHLEN]
+
+SETBIT string offset bit
+BITCOUNT string
+BITCOUNT string position position [BYTE|BIT]
+BITPOS string bit [position]
+BITPOS string bit position position [BYTE|BIT]
+BITOP AND|OR|XOR string string [string] [string]
+BITOP NOT string string
+BITFIELD string [GET field place] [SET field place integer] [INCRBY field place integer] [OVERFLOW overflow]
+BITFIELD string OVERFLOW overflow SET|INCRBY field place integer INCRBY field place integer
+BITFIELD_RO string [GET field place] [GET field place]
+
+PFADD sketch [element] [visitor]
+PFADD sketch visitor*
+PFCOUNT sketch [sketch]
+PFMERGE sketch [sketch] [sketch]
+GET sketch
+DEL sketch
 
 DEL key [key]
 UNLINK key
@@ -227,6 +246,15 @@ POOLS = {
     "list": [b"list:1", b"list:2", b"list:3"],
     "stream": [b"stream:1", b"stream:2"],
     "sortable": [b"list:1", b"list:2", b"set:1", b"set:2", b"zset:1", b"zset:2"],
+    "sketch": [b"sketch:1", b"sketch:2", b"sketch:3"],
+    "visitor": [b"visitor %d" % number for number in range(100_000)],
+    "bit": [b"0", b"1", b"1"],
+    "offset": [b"0", b"1", b"7", b"8", b"9", b"23", b"100", b"801", b"40000", b"4294967296"],
+    "position": [b"0", b"0", b"1", b"2", b"5", b"7", b"8", b"13", b"100", b"-1", b"-1", b"-2", b"-9", b"-100", b"-9223372036854775808"],
+    "field": [b"u1", b"i1", b"u4", b"i5", b"u8", b"i8", b"u16", b"i32", b"u63", b"i63", b"i64", b"u64", b"I8", b"i0"],
+    "place": [b"0", b"0", b"1", b"7", b"13", b"100", b"#0", b"#1", b"#3", b"#-1", b"#"],
+    "integer": [b"0", b"1", b"-1", b"7", b"100", b"-129", b"255", b"65536", b"4611686018427387904", b"9223372036854775807", b"-9223372036854775807"],
+    "overflow": [b"WRAP", b"SAT", b"FAIL", b"sat"],
     "value": [b"", b"1", b"value", b"\r\n", b"\x00\x01\xff", b"x" * 100, b"-7", b"3.5", b"y" * 5000],
     # SORT ALPHA compares up to a zero byte, so none begins with one: it would be equal to the empty element.
     "element": [b"1", b"2", b"3", b"10", b"pen", b"Pen", b"pencil", b"\xff\x00", b"", b"z" * 100],
@@ -263,7 +291,7 @@ POOLS = {
     "type": [b"string", b"hash", b"set", b"zset", b"list", b"stream", b"banana"],
     "word": [b"NX", b"XX", b"GET", b"EX", b"GT", b"LT", b"MATCH", b"COUNT", b"LIMIT", b"WITHSCORES", b"nx", b"Get", b"banana"],
 }
-OF_KEYS = {"key", "string", "hash", "set", "zset", "zsets", "lexes", "list", "sortable", "stream"}
+OF_KEYS = {"key", "string", "hash", "set", "zset", "zsets", "lexes", "list", "sortable", "sketch", "stream"}
 # What is wrong in the place of some kinds. A wrong number to pop or time to wait must not be a right one by chance.
 WRONG = {"wait": [b"x", b"-1", b"", b"nan"], "all": [b"x", b"-1", b"0", b"1.5"], "cursor": [b"x", b"1.5"],
          "idle": [b"x", b"1.5"], "fraction": [b"nan", b"inf", b" 1", b"1e", b"--1"],
@@ -274,7 +302,7 @@ RARE = {"FLUSHDB", "FLUSHALL", "SELECT", "KEYS", "MULTI", "EXEC", "DISCARD", "QU
 # Their arguments stay as they are: after a change they might wait for ever, take a random member, or mix the scores of lexes.
 FIXED = {"SPOP", "BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
 BLOCKING = FIXED - {"SPOP"}
-NOT_IN_SCRIPTS = {"SCAN", "HSCAN", "SSCAN", "ZSCAN", "WATCH"}
+NOT_IN_SCRIPTS = {"PFCOUNT", "SCAN", "HSCAN", "SSCAN", "ZSCAN", "WATCH"}
 
 
 class Command(NamedTuple):
@@ -362,6 +390,8 @@ class Writer:
                 words.append((part.lower().encode() if self.dice.random() < 0.03 else part.encode(), False))
             elif part == "weight*":
                 words += [self.word(kind) for _ in range(self.many + self.dice.choices([0, 1, -1], [94, 3, 3])[0])]
+            elif part == "visitor*":
+                words += [self.word(kind) for _ in range(self.dice.choice([5, 40, 40, 900]))]
             elif part.endswith("*"):
                 self.many = self.dice.choice([1, 2, 2, 3])
                 said = self.many + self.dice.choices([0, 1, -1], [96, 2, 2])[0]
@@ -373,7 +403,7 @@ class Writer:
     def word(self, kind):
         is_wrong = self.dice.random() < 0.04
         if kind in OF_KEYS:
-            foreign = [TEXT, b"nothing"] if kind == "lexes" else KEYS + [TEXT]
+            foreign = [TEXT, b"nothing"] if kind == "lexes" else [TEXT, b"set:1"] if kind == "sketch" else KEYS + [TEXT]
             return self.dice.choice(foreign if is_wrong else POOLS[kind]), True
         return self.dice.choice(WRONG.get(kind, WRONG_ANYWHERE) if is_wrong else POOLS[kind]), False
 
