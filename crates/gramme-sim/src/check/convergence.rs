@@ -123,7 +123,7 @@ impl Comparison<'_> {
         if canon.windows(2).any(|pair| pair[0] != pair[1]) {
             return Some(format!("the homes of {key:?} differ after repair: {}", shown()));
         }
-        let expires = |record: &Record| record.expires_ms().is_some();
+        let expires = |record: &Record| record.expires_ms().is_some_and(|at| at < AFTER_ALL_RUNS_MS);
         if self.claims.buried && of_homes.iter().any(|(_, record)| record.is_some_and(expires)) {
             return Some(format!("{key:?} has expired, and its value is still kept: {}", shown()));
         }
@@ -204,3 +204,6 @@ type Runs<'a> = Vec<(gramme_core::Incarnation, &'a [(u64, u64)])>;
 fn runs(seen: &Seen) -> Runs<'_> {
     seen.rows().filter(|(_, row)| !row.runs().is_empty()).map(|(i, row)| (i, row.runs())).collect()
 }
+
+/// The year 2065, which no clock of a run reaches. The HyperLogLogs of the Redis clients expire later.
+const AFTER_ALL_RUNS_MS: u64 = 3_000_000_000_000;
