@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
 """Sends the same random commands to Gramme and to redis-server, and tells where their answers differ.
 
-    scripts/beside-redis.py [--commands 100000] [--streams 100000] [--seed N]
+    scripts/beside-redis.py [--commands 100000] [--events 20000] [--streams 100000] [--seed N]
     scripts/beside-redis.py --only Z,BZ    commands that begin so
     scripts/beside-redis.py --self         redis-server beside itself: what differs then is this program's fault
 
 One client, one node; RESP 2 and 3; commands alone, in transactions and in scripts. Of a difference it shows the fewest commands that
 lead to it. It leaves out commands that one of the servers does not have. Then both servers call the libraries of scripts with the
 same random input, and Gramme alone gets streams of random bytes.
+It also compares the keyspace notifications of further commands.
 It succeeds if no answer differs but as docs/redis.md says, and the node still answers and has not grown. It starts both servers itself,
 in a directory that it removes. Needs redis-server; GRAMME lines the program (target/release/gramme).
 """
@@ -20,6 +21,7 @@ import tempfile
 
 from beside_redis.compare import choose, compare
 from beside_redis.libraries import compare_libraries
+from beside_redis.events import compare_events
 from beside_redis.servers import start_gramme, start_redis, wait_for
 from beside_redis.streams import scatter
 
@@ -27,6 +29,7 @@ from beside_redis.streams import scatter
 def main():
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--commands", type=int, default=100_000)
+    options.add_argument("--events", type=int, default=20_000, help="commands whose keyspace notifications are compared")
     options.add_argument("--streams", type=int, default=100_000)
     options.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     options.add_argument("--only", metavar="PREFIX,...", default="", help="send only commands that begin with one of these")
@@ -52,6 +55,7 @@ def main():
         is_well = compare(ports, lines, chosen.commands, random.Random(chosen.seed), chosen.shows)
         if not chosen.only:
             is_well &= compare_libraries(ports, chosen.commands // 10, random.Random(chosen.seed))
+        is_well &= compare_events(ports, lines, chosen.events, random.Random(chosen.seed), chosen.shows)
         if not chosen.self:
             is_well &= scatter(port, other, lines, chosen.streams, random.Random(chosen.seed))
     finally:

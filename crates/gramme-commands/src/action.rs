@@ -1,5 +1,6 @@
 //! A command over keys whose arguments are checked, and which is ready to run on a draft.
 
+use crate::events::Rule;
 use crate::table::{Entry, Run};
 use crate::{Current, Draft, Expiry};
 use bytes::Bytes;
@@ -14,6 +15,7 @@ pub struct KeyCommand {
     pub action: Action,
     /// Whether the command works only with strings.
     wants_strings: bool,
+    events: Rule,
 }
 
 /// Whether a command changes its keys.
@@ -97,7 +99,7 @@ impl Action {
 
 impl KeyCommand {
     pub(crate) fn new(keys: Rc<[Option<Key>]>, action: Action) -> KeyCommand {
-        KeyCommand { keys, action, wants_strings: false }
+        KeyCommand { keys, action, wants_strings: false, events: Rule::Silent }
     }
 
     /// Reads a command whose number of arguments is right. Returns `None` for a script, and for a command that is not about keys. The
@@ -112,7 +114,8 @@ impl KeyCommand {
         };
         Some(parse(args).and_then(|action| {
             let keys = entry.keys_among(args).map(key).collect::<Result<_, _>>()?;
-            Ok(KeyCommand { keys, action, wants_strings: matches!(entry.run, Run::Strings(_)) })
+            let events = Rule::of(entry, args, &action);
+            Ok(KeyCommand { keys, action, events, wants_strings: matches!(entry.run, Run::Strings(_)) })
         }))
     }
 
@@ -142,7 +145,11 @@ impl KeyCommand {
     pub(crate) fn run(&self, draft: &mut Draft<'_>) -> Reply {
         let is_wrong_type =
             self.wants_strings && (0..draft.len()).any(|at| draft.current(at).kind().is_some());
-        let reply = if is_wrong_type { Reply::Error(WRONG_TYPE.into()) } else { self.action.run(draft) };
+        let reply = if is_wrong_type {
+            Reply::Error(WRONG_TYPE.into())
+        } else {
+            draft.with_events(self.events, |draft| self.action.run(draft))
+        };
         draft.budget.finish_command(reply.size());
         reply
     }

@@ -3,6 +3,7 @@
 
 mod budget;
 mod change;
+mod events;
 mod members;
 mod undo;
 mod values;
@@ -57,6 +58,7 @@ pub struct Draft<'s> {
     changes: BTreeMap<Key, Change>,
     /// What scripts have published: channels and messages.
     messages: Vec<(Bytes, Bytes)>,
+    events: events::Events,
     checkpoints: Vec<Checkpoint>,
     pending: Pending,
     pub budget: Budget,
@@ -90,6 +92,7 @@ impl<'s> Draft<'s> {
             lacking: BTreeSet::new(),
             changes: BTreeMap::new(),
             messages: Vec::new(),
+            events: events::Events::default(),
             checkpoints: Vec::new(),
             pending: Pending::default(),
             budget: Budget::default(),

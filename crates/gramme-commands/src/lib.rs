@@ -6,6 +6,7 @@
 //! action   a command whose arguments are checked
 //! types    the commands themselves, one file per data type
 //! script   Lua
+//! events   the keyspace notifications of each command
 //! draft    what keys hold while commands run over them
 //! current  the one value that a key shows, and how long it lives
 //! ```
@@ -19,6 +20,7 @@ mod current;
 mod decimal;
 mod draft;
 pub mod errors;
+mod events;
 pub mod glob;
 pub mod numbers;
 pub mod round;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::collection::{self, To, elements_of};
 use gramme_core::limits::ROUND_OUTPUT_BYTES;
+use gramme_core::notifications::{Event, Flags};
 use gramme_core::{Content, Key, Sibling};
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{End, Grant, Ran, Refused, Taken};
@@ -34,6 +35,8 @@ pub struct Conditions {
     pub visits_max: usize,
     /// Whether a command that exceeds these limits gets an error. Otherwise it is [`Outcome::Slow`].
     pub are_limits_final: bool,
+    /// Which keyspace notifications are wanted.
+    pub notifications: Flags,
 }
 
 /// The result of running all programs once.
@@ -48,8 +51,11 @@ pub struct Executed {
     pub looked_up: BTreeMap<Key, Grant>,
     /// What scripts have published: channels and messages.
     pub messages: Vec<(Bytes, Bytes)>,
+    /// The keyspace notifications of the changes; `None` if none are wanted. Those of other keys are among the messages.
+    pub events: Option<BTreeMap<Key, Vec<Event>>>,
 }
 
+#[allow(clippy::large_enum_variant, reason = "nearly every program finishes")]
 pub enum Outcome {
     Finished(Finished),
     /// The round has enough replies and writes without this program, which has not run.
@@ -78,7 +84,8 @@ pub async fn execute(
 ) -> Executed {
     let values = Values::new(locks, outside);
     let mut source = &values;
-    let draft = Draft::new(&mut source, conditions.now_ms, conditions.script_limits);
+    let mut draft = Draft::new(&mut source, conditions.now_ms, conditions.script_limits);
+    draft.want_events(conditions.notifications);
     let mut round = Round {
         draft,
         values: &values,
@@ -91,9 +98,14 @@ pub async fn execute(
     for program in programs {
         outcomes.push(round.run(program).await);
     }
-    let Round { draft, transaction_keys, .. } = round;
-    let (changes, messages) = draft.finish();
-    Executed { outcomes, changes, transaction_keys, looked_up: values.into_looked_up(), messages }
+    let Round { mut draft, transaction_keys, .. } = round;
+    let (flags, mut events) = (conditions.notifications, draft.take_events());
+    let (changes, mut messages) = draft.finish();
+    for (key, events) in events.extract_if(.., |key, _| !changes.contains_key(key)) {
+        messages.extend(events.into_iter().flat_map(|event| flags.messages(&key, event)));
+    }
+    let events = flags.is_on().then_some(events);
+    Executed { outcomes, changes, transaction_keys, looked_up: values.into_looked_up(), messages, events }
 }
 
 struct Round<'r, 'v, P> {

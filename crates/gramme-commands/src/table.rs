@@ -131,7 +131,7 @@ impl Entry {
     pub fn needs_database(&self) -> bool {
         self.has_keys()
             || matches!(self.run, Run::Script)
-            || matches!(self.group, "generic" | "gramme")
+            || matches!(self.group, "generic" | "gramme") && !self.name.starts_with("wait")
             || matches!(self.name, "dbsize" | "flushdb" | "exec")
     }
 

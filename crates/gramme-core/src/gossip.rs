@@ -25,8 +25,9 @@ use crate::hlc::Stamp;
 use crate::id::NodeId;
 use crate::layout::LayoutHash;
 use crate::limits::{
-    CHAIN_MAX, FACT_BYTES_MAX, GOSSIP_BYTES_MAX, LAYOUT_BYTES_MAX, LEVELS_MAX, MEMBERS_MAX, STAGED_BYTES_MAX,
-    STAGED_KEY_BYTES_MAX, STAGED_MAX, USER_BYTES_MAX, USER_NAME_BYTES_MAX, USERS_MAX,
+    CHAIN_MAX, FACT_BYTES_MAX, GOSSIP_BYTES_MAX, LAYOUT_BYTES_MAX, LEVELS_MAX, MEMBERS_MAX,
+    NOTIFICATIONS_BYTES_MAX, STAGED_BYTES_MAX, STAGED_KEY_BYTES_MAX, STAGED_MAX, USER_BYTES_MAX,
+    USER_NAME_BYTES_MAX, USERS_MAX,
 };
 use crate::paxos::{Decree, read_decree, write_decree};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,8 @@ pub enum Name {
     Level(u32),
     /// A [`user`], by name.
     User(Bytes),
+    /// The setting for [`crate::notifications`].
+    Notifications,
 }
 
 /// The content under one name. Of two entries under one name the greater wins.
@@ -183,6 +186,7 @@ impl Gossip {
             Name::Level(_) => LEVELS_MAX as usize,
             // More than a node creates, since several nodes may create users at the same time.
             Name::User(_) => 2 * USERS_MAX,
+            Name::Notifications => 1,
         };
         self.entries.keys().filter(same).count() < max
     }
@@ -269,6 +273,7 @@ impl Name {
         match self {
             Name::Layout(..) | Name::Staged(_) | Name::Node(_) | Name::Progress(_) => 0,
             Name::Level(_) | Name::User(_) => level::USERS,
+            Name::Notifications => level::GROUPS,
         }
     }
 }
@@ -303,6 +308,7 @@ pub fn read_entry(r: &mut Reader<'_>) -> Result<(Name, Entry), BadBytes> {
         PROGRESS => Name::Progress(NodeId(r.u64()?)),
         LEVEL => Name::Level(r.count(LEVELS_MAX as usize)? as u32),
         USER => Name::User(Bytes::copy_from_slice(r.slice()?)),
+        NOTIFICATIONS => Name::Notifications,
         _ => return Err(BadBytes::Malformed),
     };
     let entry = Entry { stamp: Stamp(r.u64()?), tie: r.u64()?, bytes: Bytes::copy_from_slice(r.slice()?) };
@@ -336,6 +342,7 @@ fn write_name(w: &mut Writer, name: &Name) {
             w.u8(USER);
             w.slice(user);
         }
+        Name::Notifications => w.u8(NOTIFICATIONS),
     }
 }
 
@@ -347,6 +354,7 @@ fn is_within_limits(name: &Name, entry: &Entry) -> bool {
         Name::Node(_) | Name::Progress(_) => entry.bytes.len() <= FACT_BYTES_MAX,
         Name::Level(level) => *level <= LEVELS_MAX && entry.bytes.is_empty(),
         Name::User(user) => user.len() <= USER_NAME_BYTES_MAX && entry.bytes.len() <= USER_BYTES_MAX,
+        Name::Notifications => entry.bytes.len() <= NOTIFICATIONS_BYTES_MAX,
     }
 }
 
@@ -378,3 +386,4 @@ const NODE: u8 = 3;
 const PROGRESS: u8 = 4;
 const LEVEL: u8 = 5;
 const USER: u8 = 6;
+const NOTIFICATIONS: u8 = 7;

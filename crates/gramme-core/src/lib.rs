@@ -38,6 +38,7 @@ pub mod layout;
 pub mod limits;
 pub mod locks;
 pub mod merkle;
+pub mod notifications;
 pub mod outcome;
 pub mod paxos;
 pub mod quorum;

@@ -14,6 +14,7 @@ use gramme_commands::script::{Meter, count_checks};
 use gramme_core::bucket::Buckets;
 use gramme_core::gossip::user::User;
 use gramme_core::locks::Address;
+use gramme_core::notifications::Notifications;
 use gramme_core::{Layout, NodeId};
 use gramme_storage::AnyEngine;
 use gramme_wire::transact::Transact;
@@ -292,6 +293,16 @@ impl Env {
         self.runtime.accounts_are(accounts);
     }
 
+    /// See [`Runtime::notifications`].
+    pub fn notifications(&self) -> Notifications {
+        self.runtime.notifications()
+    }
+
+    /// See [`Runtime::notifications_are`].
+    pub fn notifications_are(&self, setting: Notifications) {
+        self.runtime.notifications_are(setting);
+    }
+
     /// See [`Runtime::probe`].
     pub fn probe(&self, probe: Probe) {
         self.runtime.probe(probe);
@@ -355,7 +366,7 @@ pub trait Runtime: 'static {
         gramme_core::limits::SCRIPT_MS
     }
 
-    /// Sends a script's message to the subscribers of a channel at all nodes.
+    /// Sends a script's message or a keyspace notification to the subscribers of a channel at all nodes.
     fn publish(&self, _channel: &Bytes, _message: &Bytes) {}
 
     /// Returns how many clients of this node would get a message of this channel.
@@ -378,6 +389,14 @@ pub trait Runtime: 'static {
     /// Tells the runtime who the users of the cluster are, and which formats it uses. Only shard 0 calls this, at its
     /// start and at every change.
     fn accounts_are(&self, _accounts: Accounts) {}
+
+    /// The setting for keyspace notifications. Every write asks for it, so it must be cheap.
+    fn notifications(&self) -> Notifications {
+        Notifications::default()
+    }
+
+    /// Changes that setting for all shards at once. Only shard 0 calls this, at its start and at every change.
+    fn notifications_are(&self, _setting: Notifications) {}
 
     /// Reports an event that is worth counting: as metrics in production, as coverage in the simulator.
     fn probe(&self, probe: Probe);

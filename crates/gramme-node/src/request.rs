@@ -19,9 +19,10 @@ use crate::env::Mono;
 use bytes::Bytes;
 use gramme_core::bucket::{BucketSettings, Level, Mode};
 use gramme_core::gossip::user::User;
+use gramme_core::notifications::Flags;
 use gramme_core::{Context, Key, LayoutHash, NodeId, PartitionId, Record, RequestId, View};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Ran, Run};
+use gramme_wire::transact::{Ran, Receipt, Run};
 use gramme_wire::{Acks, Done, Failure, Put};
 
 /// A client's request and its time-out.
@@ -56,6 +57,10 @@ pub enum Request {
     SetString(Box<Put>),
     /// Run Redis commands in a round; any shard.
     Run(Box<Run>),
+    /// Count the homes that have the writes of a receipt on disk, until they are so many.
+    Confirm(Receipt, u8),
+    /// Set which keyspace notifications the cluster sends; shard 0 only.
+    SetNotifications(Flags),
     /// List one page of one partition's keys.
     List(ListPage),
     /// Read one page of everything in one partition, for a backup.
@@ -117,6 +122,7 @@ impl Request {
         use Request::{Copy, Get, GetString, List, Locate, Put, Restore, Run, SetBucket, SetString, Watch};
         matches!(self, Get(_) | Put(_) | GetString(_) | SetString(_) | Run(_) | Watch(..))
             || matches!(self, List(_) | Copy(_) | Restore(_) | Locate(_) | SetBucket(..))
+            || matches!(self, Request::Confirm(..) | Request::SetNotifications(_))
     }
 
     /// Returns the partition that the request is about, on a ring with `partitions` partitions.
@@ -127,6 +133,7 @@ impl Request {
             Request::Put(put) | Request::SetString(put) => of_key(&put.key),
             Request::Locate(key) | Request::Watch(key, _) => of_key(key),
             Request::Restore(restore) => of_key(&restore.key),
+            Request::Confirm(receipt, _) => Some(receipt.partition),
             Request::List(page) => Some(page.partition),
             Request::Copy(page) => Some(page.partition),
             _ => None,
@@ -148,8 +155,12 @@ pub enum Response {
     Got(Box<Got>),
     /// Answers `Put`.
     Done(Box<Done>),
-    /// Answers `GetString` and `SetString`.
+    /// Answers `GetString`.
     Reply(Reply),
+    /// Answers `SetString`.
+    Stored(Option<Receipt>),
+    /// Answers `Confirm`.
+    Confirmed(u8),
     /// Answers `Run`.
     Ran(Box<Ran>),
     /// Answers `List`.
@@ -178,7 +189,7 @@ pub enum Response {
     Committed(Committed),
     /// Answers `Transfers` and `PauseTransfers`.
     Transfers(Box<TransfersStatus>),
-    /// Answers `Upgrade` and `SetUser`: the change is durable here, and on its way to all nodes.
+    /// Answers `Upgrade`, `SetUser` and `SetNotifications`: the change is durable here, and on its way to all nodes.
     Published,
     /// Answers a change of the ring or of a user that the node did not carry out, or not fully. One sentence says why,
     /// and what has changed if anything has.

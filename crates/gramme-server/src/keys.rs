@@ -9,6 +9,7 @@
 //! arrivals  wakes clients that wait until a key changes
 //! pages     lists the keys of a bucket            cursor     where a client goes on with a list
 //! buckets   finds buckets, and empties them       databases  the buckets that Redis clients choose by number
+//! receipts  the writes of a connection, for WAIT
 //! turn      pauses of long work, for other clients
 //! ```
 
@@ -22,6 +23,7 @@ pub(crate) mod databases;
 mod delivery;
 mod legacy;
 mod pages;
+mod receipts;
 mod turn;
 
 pub(crate) use arrivals::{Arrivals, AwaitedType, Place};

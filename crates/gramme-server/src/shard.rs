@@ -142,7 +142,15 @@ async fn live(plan: Plan) {
     };
     live_here(index, &serve);
     let random = Rc::new(Random::default());
-    let shard = ShardHandle { service: service.clone(), node, index, metrics, random, relay };
+    let shard = ShardHandle {
+        service: service.clone(),
+        node,
+        index,
+        metrics,
+        random,
+        relay,
+        receipts: Rc::default(),
+    };
     spawn_local(put_back_for_ever(shard.clone(), put_back));
     let router = http::router(service.clone()).layer(map_response_with_state(service.clone(), part));
     let receiver = Receiver { start, serve, router, shard, inbox, peers };

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use gramme_commands::script::Meter;
 use gramme_core::NodeId;
 use gramme_core::limits::BEGIN_WITHOUT_MS;
+use gramme_core::notifications::Notifications;
 use gramme_node::data_state::Hearsay;
 use gramme_node::env::Task;
 use gramme_node::{Accounts, Event, Fact, Memory, Mono, Probe, Ring, Runtime};
@@ -163,6 +164,14 @@ impl Runtime for TokioEnv {
 
     fn accounts_are(&self, accounts: Accounts) {
         self.cluster.users.set(accounts);
+    }
+
+    fn notifications(&self) -> Notifications {
+        self.cluster.channels.notifications()
+    }
+
+    fn notifications_are(&self, setting: Notifications) {
+        self.cluster.channels.set_notifications(setting);
     }
 
     fn probe(&self, probe: Probe) {

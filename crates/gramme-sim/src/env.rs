@@ -125,6 +125,10 @@ impl Runtime for SimEnv {
         self.world.published.borrow_mut().push(format!("{channel} {message}"));
     }
 
+    fn notifications(&self) -> gramme_core::notifications::Notifications {
+        self.world.notifications.get()
+    }
+
     fn engine(&self) -> &dyn AnyEngine {
         &self.engine
     }

@@ -34,6 +34,9 @@ pub struct RedisKnobs {
     /// Whether a torn transaction breaks a rule. A kept failure sets this; other runs only count them.
     #[serde(default)]
     pub forbids_tearing: bool,
+    /// Whether the cluster sends keyspace notifications.
+    #[serde(default)]
+    pub notifies: bool,
 }
 
 impl RedisKnobs {
@@ -54,6 +57,7 @@ impl RedisKnobs {
             request_ms: HEALTHY_REQUEST_MS,
             is_healthy: true,
             forbids_tearing: false,
+            notifies: false,
         }
     }
 
@@ -89,7 +93,7 @@ pub struct RedisHistory {
     pub final_reads: Phase,
     /// After faults: a healthy phase on fresh keys.
     pub afterwards: Phase,
-    /// The messages that scripts have published, in order.
+    /// The messages of scripts, and the keyspace notifications, in order.
     pub published: Vec<String>,
     /// A description of each shard that held locks when none should be left.
     pub locks_left: Vec<String>,

@@ -120,7 +120,7 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 }
 
 /// Every scenario, in order of id.
-pub const ALL: [Scenario; 50] = [
+pub const ALL: [Scenario; 51] = [
     scenario("D1", "halves, a lonely node, a bridge, one-way cuts, one after the other", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -420,6 +420,7 @@ pub const ALL: [Scenario; 50] = [
     redis::RETURN,
     redis::RESTART,
     redis::HANDOVER,
+    redis::EVENTS,
     redis::ECHO,
     redis::KILL,
     redis::POWER,

@@ -61,6 +61,8 @@ pub struct World {
     pub log: RefCell<Log>,
     /// The channel and the text of each message that a script has published, with a space between them.
     pub(crate) published: RefCell<Vec<String>>,
+    /// The setting for keyspace notifications at all nodes.
+    pub(crate) notifications: std::cell::Cell<gramme_core::notifications::Notifications>,
     trouble: RefCell<Option<Trouble>>,
     events: Cell<u64>,
     seed: u64,
@@ -134,6 +136,7 @@ impl World {
             net: RefCell::new(Net::new(seed, hosts, net)),
             log: RefCell::new(Log::new(trace)),
             published: RefCell::default(),
+            notifications: Default::default(),
             trouble: RefCell::new(None),
             events: Cell::new(0),
             seed,

@@ -97,7 +97,9 @@ impl Body {
                 PeerRequest::Transact { .. }
                 | PeerRequest::Check { .. }
                 | PeerRequest::ReadPrimary { .. }
-                | PeerRequest::Set { .. },
+                | PeerRequest::Set { .. }
+                | PeerRequest::Confirm { .. }
+                | PeerRequest::Notify { .. },
             ) => crate::hello::COMMANDS,
             _ => 0,
         }

@@ -10,8 +10,10 @@
 //! Each message goes one way, from a shard to a shard, and any of them may be lost, doubled or overtaken. Two shards of one process
 //! use the same messages.
 
+mod receipt;
 mod run;
 
+pub use receipt::Receipt;
 pub use run::{Command, End, Ran, Run, Taken, Watched};
 
 use crate::{Failure, Put, Reason};
@@ -60,7 +62,7 @@ pub enum Transact {
     /// Has primaries store the changes of a round.
     Commit(Commit),
     /// For each changed key, whether W nodes have it. Without keys it says that the batch in `Commit` is durable.
-    Committed { owner: Owner, results: Vec<(Key, Result<(), Box<Failure>>)> },
+    Committed { owner: Owner, results: Vec<(Key, Result<Receipt, Box<Failure>>)> },
     /// A home starts terms. It repeats this until each member in reach has answered for each partition.
     Recover(Recover),
     /// A member's answer.

@@ -10,13 +10,14 @@ pub(super) struct Checkpoint {
     before: BTreeMap<Key, Option<Change>>,
     pending: Pending,
     messages: usize,
+    events: usize,
 }
 
 impl Draft<'_> {
     /// Sets a checkpoint. The caller must end it with [`Draft::undo`] or [`Draft::keep_changes`]. Checkpoints nest.
     pub(crate) fn begin_undo(&mut self) {
-        let (pending, messages) = (self.pending, self.messages.len());
-        self.checkpoints.push(Checkpoint { before: BTreeMap::new(), pending, messages });
+        let (pending, messages, events) = (self.pending, self.messages.len(), self.events.list.len());
+        self.checkpoints.push(Checkpoint { before: BTreeMap::new(), pending, messages, events });
     }
 
     /// Sets a checkpoint for commands that have a budget of their own, whatever earlier ones have written.
@@ -39,6 +40,7 @@ impl Draft<'_> {
         let checkpoint = self.checkpoints.pop().expect("the caller has set a checkpoint");
         self.pending = checkpoint.pending;
         self.messages.truncate(checkpoint.messages);
+        self.events.list.truncate(checkpoint.events);
         for (key, before) in checkpoint.before {
             match before {
                 Some(change) => self.changes.insert(key, change),

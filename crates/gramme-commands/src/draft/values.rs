@@ -179,6 +179,7 @@ impl Draft<'_> {
     fn change(&mut self, at: usize, change: Change) {
         if let Some(key) = self.keys[at].clone() {
             self.save_for_undo(&key);
+            self.events.note_write(at);
             let bytes = change.value_bytes();
             let replaced = self.changes.insert(key, change);
             self.charge_replacement(replaced.as_ref(), bytes);

@@ -42,6 +42,7 @@ impl Executor {
             script_limits: script::Limits { time_ms: 5, visits_max: 1000, meter: script::count_checks },
             visits_max: SHARD_VISITS_MAX,
             are_limits_final: false,
+            notifications: Default::default(),
         };
         let mut executor = Executor { values: BTreeMap::new(), conditions };
         for (key, change) in executor.run([pipeline(commands)]).changes {

@@ -11,6 +11,7 @@ use crate::word;
 use crate::{Draft, ReliesOn};
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Elements, Kind, To};
+use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -132,6 +133,9 @@ impl Adding {
             };
         if !edits.is_empty() {
             draft.edit_members(0, Kind::Sorted, edits, relies).map_err(unchanged)?;
+        }
+        if new + others > 0 {
+            draft.raise(0, if self.sums { Event::Zincr } else { Event::Zadd });
         }
         Ok(match self.sums {
             true => last.map_or(Reply::Null, Reply::Double),

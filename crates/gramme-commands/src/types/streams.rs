@@ -26,6 +26,7 @@ use gramme_core::collection::groups::exist_in;
 use gramme_core::collection::{Edit, Elements, Kind, To};
 use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::limits::{GROUPED_STREAM_BYTES_MAX, GROUPED_STREAM_ELEMENTS_MAX};
+use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
 use options::{Asked, Keep, Options, Trim, id};
 use std::sync::Arc;
@@ -224,6 +225,9 @@ pub(crate) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
         if let Some(trim) = &trim {
             let stream = stream(draft, 0)?;
             let gone = stream.beyond(&draft.budget, trim)?;
+            if !gone.is_empty() {
+                draft.raise(0, Event::Xtrim);
+            }
             stream.remove(draft, gone, Id::ZERO)?;
         }
         Ok(Reply::Text(id.to_string()))

@@ -44,3 +44,13 @@ pub const SCRIPT_THREADS_MAX: usize = 4;
 pub const SHARD_SCRIPT_MS: u64 = 5;
 /// Visited elements after which a command moves there.
 pub const SHARD_VISITS_MAX: usize = 1 << 17;
+/// Keyspace notifications of one round. Further ones are dropped; a subscriber could not buffer them anyway.
+pub const ROUND_EVENTS_MAX: usize = 1 << 20;
+/// Keys whose expiry a node watches in memory. Those that expire later wait on disk.
+pub const EXPIRY_TIMERS_MAX: usize = 1 << 19;
+/// Expired keys that a shard replaces with tombstones at the same time.
+pub const EXPIRING_TOGETHER_MAX: usize = 256;
+/// Bytes of the gossip entry with the setting for notifications.
+pub const NOTIFICATIONS_BYTES_MAX: usize = 256;
+/// Ranges of writes that a connection remembers for WAIT. Of further ones it keeps only the number of copies.
+pub const RECEIPTS_MAX: usize = 1 << 14;

@@ -6,6 +6,7 @@
 
 mod choose;
 mod condition;
+mod confirm;
 mod copy;
 mod explain;
 mod forward;
@@ -22,11 +23,12 @@ mod seats;
 mod spread;
 mod watch;
 
+pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
 pub(crate) use list::list;
 pub(crate) use locate::locate;
 pub(crate) use plain::{answered, get, get_with, lost, put as plain_put, watch_for_ever};
-pub(crate) use primary::{Begun, begin_as_primary, can_reach_w, read_into_own_copy};
+pub(crate) use primary::{Begun, begin_as_primary, bury_as_primary, can_reach_w, read_into_own_copy};
 pub(crate) use put::{Origin, Rest, bury, put_here, unite};
 pub(crate) use restore::restore;
 pub(crate) use watch::{watch, watch_here};

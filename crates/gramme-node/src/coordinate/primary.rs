@@ -61,6 +61,19 @@ pub(crate) async fn begin_as_primary<'n>(
     Ok(Begun { way: Way::General(Box::pin(put::spawn(node, writing, began))), _unconfirmed })
 }
 
+/// Appends a tombstone in place of the expired values of a locked key, and sends it to the other homes. `None` if there are none.
+pub(crate) async fn bury_as_primary<'n>(
+    node: &'n Node,
+    key: &Key,
+    now_ms: u64,
+    deadline: Mono,
+) -> Result<Option<Begun<'n>>, Failure> {
+    let (began, _unconfirmed) = (node.0.env.now(), node.0.locks.count_write(node.partition_of(key)));
+    let writing = put::begin_burial(node, key, now_ms, deadline).await?;
+    Ok(writing
+        .map(|writing| Begun { way: Way::General(Box::pin(put::spawn(node, writing, began))), _unconfirmed }))
+}
+
 /// Refuses a write if fewer than W nodes are in reach.
 pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Result<(), Reason> {
     let need = w.resolve(node.0.live.borrow().reads().n()).map_err(|e| Reason::Invalid(format!("w: {e}")))?;

@@ -188,24 +188,39 @@ impl OwnCopy {
 
 /// Replaces the expired values of a key with a tombstone; `false` if nothing has expired.
 pub(crate) async fn bury(node: &Node, key: &Key, now_ms: u64, deadline: Mono) -> Result<bool, Failure> {
-    let began = Came::from_here(node.0.env.now());
+    finish_own(begin_burial(node, key, now_ms, deadline).await?).await
+}
+
+/// Appends the tombstone of [`bury`] here, and sends it to the other homes.
+pub(super) async fn begin_burial(
+    node: &Node,
+    key: &Key,
+    now_ms: u64,
+    deadline: Mono,
+) -> Result<Option<Writing>, Failure> {
+    let (began, mode) = (Came::from_here(node.0.env.now()), node.settings(key.bucket()).mode);
     let may = || in_time(node, began, deadline);
-    own_write(node, key, deadline, async |replica, request| replica.bury(key, now_ms, request, may).await)
-        .await
+    begin_own(node, key, deadline, async |replica, request| {
+        replica.bury(key, mode, now_ms, request, may).await
+    })
+    .await
 }
 
 /// Replaces the siblings of a collection with one; `false` if there is nothing to unite.
 pub(crate) async fn unite(node: &Node, key: &Key, deadline: Mono) -> Result<bool, Failure> {
-    own_write(node, key, deadline, async |replica, request| replica.unite(key, request).await).await
+    finish_own(
+        begin_own(node, key, deadline, async |replica, request| replica.unite(key, request).await).await?,
+    )
+    .await
 }
 
-/// Coordinates a write of this home like a client's put, with the W of the key's bucket. `false` if `mint` writes nothing.
-async fn own_write(
+/// Begins a write of this home like a client's put, with the W of the key's bucket. `None` if `mint` writes nothing.
+async fn begin_own(
     node: &Node,
     key: &Key,
     deadline: Mono,
     mint: impl AsyncFnOnce(&Replica, RequestId) -> Result<Option<Minted>, Reason>,
-) -> Result<bool, Failure> {
+) -> Result<Option<Writing>, Failure> {
     let refuse = Failure::not_applied;
     let partition = node.partition_of(key);
     let Some(replica) = node.home(partition) else { return Err(refuse(Reason::Unsuitable)) };
@@ -213,10 +228,14 @@ async fn own_write(
     let need = node.settings(key.bucket()).w.resolve(node.layout().n()).map_err(invalid)?;
     let request = u128::from(node.0.env.random()) << 64 | u128::from(node.0.env.random());
     let minted = within(node, deadline, mint(&replica, RequestId(request))).await;
-    let Some(minted) = minted.unwrap_or(Err(Reason::TooLate)).map_err(refuse)? else { return Ok(false) };
+    let Some(minted) = minted.unwrap_or(Err(Reason::TooLate)).map_err(refuse)? else { return Ok(None) };
     let explain = Explain::new(node, false);
     let need = Need { nodes: need, homes: 0 };
-    let mut writing = Writing::start(node, key.clone(), partition, minted, need, false, deadline, explain);
+    Ok(Some(Writing::start(node, key.clone(), partition, minted, need, false, deadline, explain)))
+}
+
+async fn finish_own(writing: Option<Writing>) -> Result<bool, Failure> {
+    let Some(mut writing) = writing else { return Ok(false) };
     let result = writing.until_reached().await;
     writing.collect_late().await;
     result.map(|_| true)

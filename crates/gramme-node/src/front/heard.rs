@@ -104,6 +104,7 @@ impl Node {
             self.ping_the_quiet();
             transact::give_up_the_quiet(&self);
             self.keep_time();
+            transact::watch_expiry(&self);
             install::report(&self);
         }
     }

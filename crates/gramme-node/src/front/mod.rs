@@ -19,7 +19,7 @@ use crate::heal::{closing, exchange, handoff, mend, reclaim, unite};
 use crate::peers::Came;
 use crate::request::{Call, Request, Response};
 use crate::ring::{self, bucket_gossip, cluster_gossip, commit, install, leave, stage, steps, transfers};
-use crate::ring::{upgrade, users};
+use crate::ring::{notifications, upgrade, users};
 use crate::shard::state::Guard;
 use crate::shard::{Node, Options};
 use crate::transact;
@@ -48,6 +48,7 @@ impl Node {
                 }
                 steps::tell_outside(&node);
                 users::tell_at_start(&node);
+                notifications::tell_runtime(&node);
             }
             Ok(node)
         })
@@ -121,9 +122,18 @@ impl Node {
             Request::SetString(put) => {
                 let partition = call.partition.unwrap_or_else(|| self.partition_of(&put.key));
                 let came = Came::from_client(self.0.env.now(), call.emptied);
-                Response::Reply(transact::set(self, partition, *put, came, deadline).await?)
+                Response::Stored(transact::set(self, partition, *put, came, deadline).await?)
             }
             Request::Run(run) => Response::Ran(Box::new(self.submit(*run, call.emptied, None).await?)),
+            Request::Confirm(receipt, wanted) => {
+                Response::Confirmed(Box::pin(coordinate::confirm(self, receipt, wanted, deadline)).await)
+            }
+            Request::SetNotifications(flags) => {
+                let set = async move |node: &Node| {
+                    notifications::set(node, flags).await.map(|()| Response::Published)
+                };
+                self.change("notifications", set).await?
+            }
             Request::List(page) => {
                 let listed =
                     self.task("list", async move |node| coordinate::list(node, page, deadline).await);

@@ -3,13 +3,13 @@
 //!
 //! A node refuses a read, a list or a forwarded put that comes too late, but takes a merge however late it comes.
 
-use crate::coordinate::watch_here;
+use crate::coordinate::{confirm_here, watch_here};
 use crate::env::{Fact, Mono};
 use crate::heal::trees::roots;
 use crate::heal::{closing, exchange, handoff};
 use crate::peers::{Came, refused};
 use crate::probe::Probe;
-use crate::ring::{bucket_gossip, cluster_gossip, commit, steps};
+use crate::ring::{bucket_gossip, cluster_gossip, commit, notifications, steps};
 use crate::shard::local::{holds, merge_here, read, rows_here, stored, take_over};
 use crate::shard::{Node, fetch, now_or_later};
 use crate::transact;
@@ -94,6 +94,19 @@ pub(crate) fn serve(
                 node.admit()?;
                 Ok(transact::set_for_peer(node, partition, *put, came).await)
             })
+        }
+        PeerRequest::Confirm { incarnation, first, last } => {
+            later(node, "confirm", answer, async move |node| {
+                Ok(confirm_here(node, partition, incarnation, first..=last).await)
+            })
+        }
+        PeerRequest::Notify { entry } => {
+            later(
+                node,
+                "notifications",
+                answer,
+                async move |node| Ok(notifications::adopt(node, entry).await),
+            )
         }
         PeerRequest::Watch { key, tag } => node.spawn("watch", async move |node| {
             let tag = watch_here(&node, partition, &key, tag, deadline).await;

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! put       names and stores a write that this replica coordinates (`sent`: what the other homes get of it)
+//! announcements  sends the keyspace notifications of such a write
 //! merge     joins a record that another node sent
 //! take_over stores such a record without a join, if it is built on the one that is here
 //! seen      keeps the clock of all writes that were merged here
 //! refill    keeps the state of a home's copy, and refills the copy after a loss
 //! members   remembers what the other homes have reported as durably seen
 //! reclaim   keeps the frontier, and removes the dead records below it
-//! due       keeps the list of records that may go some day
+//! due       keeps the list of records that may go some day (`timers`: those that expire soon)
 //! ended     keeps the final sets of writes of incarnations that no process uses any more
 //! trees     keeps the hash trees of a shard's partitions (`watched`: one of them)
 //! hints     keeps the hint stores of a shard (`hint_store`: one of them)
@@ -23,6 +24,7 @@
 //!
 //! A replica never treats a read error as "not found".
 
+mod announcements;
 mod due;
 mod ended;
 mod hint_store;
@@ -36,6 +38,7 @@ mod refill;
 mod seen;
 mod sent;
 mod take_over;
+mod timers;
 mod trees;
 mod unite;
 mod watched;
@@ -103,6 +106,8 @@ pub(crate) struct Replica {
     seen: RefCell<Seen>,
     reclaim: Reclaim,
     due: Due,
+    timers: RefCell<Option<Box<timers::Timers>>>,
+    lines: Rc<announcements::Lines>,
     copy: RefCell<HomeCopy>,
     verification: RefCell<Verification>,
     members: RefCell<Members>,
@@ -148,6 +153,8 @@ impl Replica {
             trees: OnceCell::new(),
             reclaim: Reclaim::default(),
             due: Due::new(expiry_after_ms),
+            timers: RefCell::default(),
+            lines: Rc::default(),
             ended: ended[&partition].clone(),
             env,
             node,

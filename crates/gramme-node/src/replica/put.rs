@@ -6,6 +6,7 @@
 mod apply;
 
 use crate::probe::Probe;
+use crate::replica::announcements::Announcement;
 use crate::replica::{Replica, Role, Sent, check_clock, united};
 use crate::store::{BatchId, StoredRecord, disk};
 use apply::PendingWrite;
@@ -15,6 +16,7 @@ use gramme_core::collection::{self, elements_of};
 use gramme_core::limits::{
     COLLECTION_BYTES_MAX, COLLECTION_SIBLINGS_MAX, SIBLING_BYTES_VALUES_MAX, SIBLINGS_SOFT_MAX,
 };
+use gramme_core::notifications::Event;
 use gramme_core::record::checksum;
 use gramme_core::{Content, Context, Dot, Key, NodeId, Record, RequestId, Sibling, Stamp};
 use gramme_core::{counter, hyperloglog};
@@ -35,6 +37,8 @@ pub(crate) struct Minted {
     pub(crate) siblings: usize,
     /// The number after an addition.
     pub(crate) number: Option<i64>,
+    /// The keyspace notifications of the write, which leave when this is dropped.
+    pub(crate) announcement: Option<Box<Announcement>>,
 }
 
 /// What the executor of a round has decided about a write.
@@ -83,7 +87,11 @@ impl Replica {
         let now_ms = decided.map_or_else(|| self.env.time_ms(), |decided| decided.now_ms);
         let adopted = match decided {
             None => self.adopt(put, &row, &local, now_ms),
-            Some(decided) => decided.is_stored.then(|| self.as_stored(put, &row, &local, Dot::default())),
+            Some(decided) => decided.is_stored.then(|| {
+                // A later write may have replaced it. A home that has that one needs no other.
+                let sibling = local.record().sibling_of(put.request).or(local.record().last_written());
+                self.as_stored(put, &row, &local, sibling.map(|sibling| sibling.dot).unwrap_or_default())
+            }),
         };
         if let Some(minted) = adopted {
             self.env.probe(Probe::RetryAdopted);
@@ -123,7 +131,9 @@ impl Replica {
         check_siblings(local.record(), &record, settings)?;
         let hint_for = united(&local.hint_for, hint_for);
         let number = if matches!(put.op, Op::Add { .. }) { number_at(&record, dot) } else { None };
-        Ok(Minted { number, ..self.mint(row, &local, record, hint_for, dot, saw)? })
+        let events = self.events_of(put, [local.record(), &record], settings.mode, now_ms);
+        let minted = self.mint(row, &local, record, hint_for, dot, saw)?;
+        Ok(Minted { number, announcement: self.announce(&put.key, events), ..minted })
     }
 
     /// Coordinates a tombstone that replaces the expired siblings of a key, if there are any. The tombstone replaces
@@ -131,6 +141,7 @@ impl Replica {
     pub(crate) async fn bury(
         &self,
         key: &Key,
+        mode: Mode,
         now_ms: u64,
         request: RequestId,
         may: impl FnOnce() -> Result<(), Reason>,
@@ -163,7 +174,10 @@ impl Replica {
             hyperloglog::siblings::bury(local.record(), &mut tombstone);
         }
         let record = local.record().put(&saw, tombstone);
-        self.mint(row, &local, record, Vec::new(), dot, saw).map(Some)
+        let has_event = self.env.notifications().owes_expired(local.record(), mode, now_ms);
+        let minted = self.mint(row, &local, record, Vec::new(), dot, saw)?;
+        let announcement = self.announce(key, Vec::from_iter(has_event.then_some(Event::Expired)));
+        Ok(Some(Minted { announcement, ..minted }))
     }
 
     /// Adds the record with the new write to the batch being filled, and marks the write's dot as used.
@@ -191,7 +205,7 @@ impl Replica {
         let batch = self.append(row, local, stored.clone(), &record, [dot.incarnation]).map_err(disk)?;
         let (sent, context) = (Sent::of(&stored, local), self.context_after(&saw, &record, dot));
         let (element_bytes, siblings) = (stored.element_bytes(), record.siblings().len());
-        Ok(Minted { dot, batch, sent, element_bytes, context, siblings, number: None })
+        Ok(Minted { dot, batch, sent, element_bytes, context, siblings, number: None, announcement: None })
     }
 
     /// Whether this copy has all that the client of a context has seen of the key.
@@ -223,7 +237,16 @@ impl Replica {
         let record = local.record();
         let (context, siblings) = (self.context_after(&saw, record, dot), record.siblings().len());
         let (sent, batch) = (Sent::as_it_is(local.encoded.clone()), self.store.batch_of(row));
-        Minted { dot, batch, sent, element_bytes: local.element_bytes(), context, siblings, number: None }
+        Minted {
+            dot,
+            batch,
+            sent,
+            element_bytes: local.element_bytes(),
+            context,
+            siblings,
+            number: None,
+            announcement: None,
+        }
     }
 
     /// Returns the client's context after a write, which left `record`. `saw` is the context of the write: the client's,

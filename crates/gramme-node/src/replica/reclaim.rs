@@ -165,6 +165,7 @@ impl Replica {
         let (record, past_ms) = (local.record(), self.past_ms());
         let Some(look_s) = self.due.look_s(record) else { return self.strike(entry, None) };
         if u64::from(look_s) * 1000 > self.env.time_ms() {
+            self.watch_expiry(&row, || record.expires_ms(), true);
             return self.strike(entry, Some((&key, look_s)));
         }
         let frontier = self.reclaim.frontier();
@@ -192,7 +193,9 @@ impl Replica {
         // A node that is not sure of the time looks at a tombstone at once, since a time of its own may be far ahead.
         let now_ms = self.env.past_ms(0);
         let (before_s, after_s) = (self.due.look_s(before), self.due.look_s(after)?);
-        self.due.entry(self.partition, &rows::rest(row), before_s, after_s, now_ms)
+        let entry = self.due.entry(self.partition, &rows::rest(row), before_s, after_s, now_ms);
+        self.watch_expiry(row, || after.expires_ms(), entry.is_some());
+        entry
     }
 
     /// Like [`Replica::entry_for`], for records with one sibling, of which the later one is a value.
@@ -207,13 +210,15 @@ impl Replica {
             None => Some(0),
         };
         let after_s = look_s(after)?;
-        self.due.entry(
+        let entry = self.due.entry(
             self.partition,
             &rows::rest(row),
             before.and_then(look_s),
             after_s,
             self.env.past_ms(0),
-        )
+        );
+        self.watch_expiry(row, || after.expires_ms(), entry.is_some());
+        entry
     }
 
     /// Removes an entry from the list of records that may go, and adds a later one for the key if there is one.

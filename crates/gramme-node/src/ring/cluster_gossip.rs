@@ -13,7 +13,7 @@
 //! layouts without their proof, and entries about nodes that were removed long ago.
 
 use crate::probe::Probe;
-use crate::ring::{bucket_gossip, commit, steps, upgrade, users};
+use crate::ring::{bucket_gossip, commit, notifications, steps, upgrade, users};
 use crate::shard::Node;
 use crate::shard::state::row;
 use crate::store::rows::{self, KIND_CLUSTER};
@@ -71,6 +71,7 @@ pub(crate) async fn take_for_ever(node: Node) {
         let now = chain.settled();
         gossip.set_known(news);
         users::tell_outside(&node, &taken);
+        notifications::tell_runtime(&node);
         *node.0.ring_change.chain.borrow_mut() = chain;
         if before != now {
             commit::learn(&node, now);
@@ -134,7 +135,7 @@ fn is_of_the_past(chain: &Chain, name: &Name) -> bool {
         at.is_some_and(|at| at.version + REMOVED_KNOWN_VERSIONS < head.0.version)
     };
     match name {
-        Name::Layout(..) | Name::Level(_) | Name::User(_) => false,
+        Name::Layout(..) | Name::Level(_) | Name::User(_) | Name::Notifications => false,
         Name::Staged(key) => {
             let node = key.get(..8).and_then(|id| <[u8; 8]>::try_from(id).ok()).map(u64::from_le_bytes);
             node.is_some_and(|node| head.1.removed().contains(&NodeId(node)))

@@ -23,6 +23,7 @@ pub(crate) mod cluster_gossip;
 pub(crate) mod commit;
 pub(crate) mod install;
 pub(crate) mod leave;
+pub(crate) mod notifications;
 pub(crate) mod stage;
 pub(crate) mod status;
 pub(crate) mod steps;

@@ -40,8 +40,8 @@ use crate::peers::{Detector, Once, Pulse, Reach, Routes, Transit};
 use crate::replica::{EndedByPartition, HintStores, Replica, Trees};
 use crate::request::Verify;
 use crate::shard::state::{
-    Audits, ClusterGossip, Exchange, Fetches, FormerHome, Holes, LayoutSwitch, Locks, Plain, Repairs,
-    RingChange, Rounds, Transfers,
+    Audits, ClusterGossip, Exchange, Expiring, Fetches, FormerHome, Holes, LayoutSwitch, Locks, Plain,
+    Repairs, RingChange, Rounds, Transfers,
 };
 use crate::signal::Signal;
 use crate::store::Store;
@@ -88,6 +88,7 @@ pub(crate) struct Inner {
     pub(crate) plain: Plain,
     pub(crate) locks: Rc<Locks>,
     pub(crate) rounds: Rounds,
+    pub(crate) expiring: Expiring,
     pub(crate) reach: RefCell<Reach>,
     pub(crate) transit: RefCell<Transit>,
     pub(crate) once: RefCell<Once>,

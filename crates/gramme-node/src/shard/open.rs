@@ -129,6 +129,7 @@ impl Node {
             plain,
             locks,
             rounds,
+            expiring: Default::default(),
             reach,
             ask_clocks_at: Cell::default(),
             clock_ahead_ms: Cell::default(),

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use gramme_core::PartitionId;
 use gramme_core::limits::{REQUEST_MS, REQUEST_MS_MAX};
 use gramme_core::locks::Address;
-use gramme_wire::transact::{Change, Commit, Transact};
+use gramme_wire::transact::{Change, Commit, Receipt, Transact};
 use gramme_wire::{Failure, Put};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
             Some(begun) => begun,
             None => fence(node, partition, change, &commit, is_held, deadline).await,
         };
-        let result = async { begun?.finish().await.map(drop) }.await;
+        let result = async { begun?.finish().await.map(|done| Receipt::new(partition, &done)) }.await;
         (change.put.key.clone(), result.map_err(Box::new))
     };
     let results = join_all(changes.iter().zip(started).map(finish)).await;

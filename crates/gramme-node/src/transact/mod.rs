@@ -10,6 +10,7 @@
 //!                  read      reads these values, and checks them with other homes
 //!                  apply     stores the changes of a commit
 //!                  fence     stores those whose locks are gone
+//!                  expire    sends the event `expired`
 //!                  takeover  becomes the primary of partitions, and hands them over
 //! as a member      kept      finishes the commits of an executor that is lost
 //!                  watch     timeouts, and peers that are lost or return
@@ -17,6 +18,7 @@
 
 mod apply;
 mod door;
+mod expire;
 mod fence;
 mod grant;
 mod kept;
@@ -28,6 +30,7 @@ mod takeover;
 mod watch;
 
 pub(crate) use door::submit;
+pub(crate) use expire::watch_expiry;
 pub(crate) use read::latest;
 pub(crate) use strings::{get, set, set_for_peer};
 pub(crate) use watch::{

@@ -16,7 +16,7 @@ use gramme_core::bucket::{BUCKETS_OF_DATABASES, Level};
 use gramme_core::limits::{REQUEST_MS, SILENCE_MS};
 use gramme_core::{Key, NodeId, Outcome, PartitionId};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Command, Run};
+use gramme_wire::transact::{Command, Receipt, Run};
 use gramme_wire::{Done, Failure, Op, PeerReply, PeerRequest, Put, Reason};
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ pub(crate) async fn get(
         }
     }
     let run = Run { r, ..run_of(&key, "GET", [])? };
-    Box::pin(run_alone(node, run, Came::from_here(node.0.env.now()))).await
+    Ok(Box::pin(run_alone(node, run, Came::from_here(node.0.env.now()))).await?.0)
 }
 
 pub(crate) async fn set(
@@ -59,7 +59,7 @@ pub(crate) async fn set(
     mut put: Put,
     came: Came,
     deadline: Mono,
-) -> Result<Reply, Failure> {
+) -> Result<Option<Receipt>, Failure> {
     let counted = node.under_way();
     let result = match node.first_in_reach(partition, &[]).filter(|&primary| primary != node.id()) {
         None => set_here(node, partition, &mut put, came, deadline).await,
@@ -67,7 +67,7 @@ pub(crate) async fn set(
     };
     drop(counted);
     let outcome = match result {
-        Ok(_) => return Ok(Reply::Ok),
+        Ok(done) => return Ok(Some(Receipt::new(partition, &done))),
         // The primary is locked, lost, or cannot store anything.
         Err(failure) if failure.reason == Reason::Locked => failure.outcome,
         Err(failure) if failure.outcome == Outcome::NotApplied && failure.reason.retryable() => {
@@ -82,7 +82,12 @@ pub(crate) async fn set(
     };
     let options = expiry.into_iter().flat_map(|(name, ms)| [Bytes::from(name), ms.to_string().into()]);
     let run = Run { w: put.w, ..run_of(&put.key, "SET", [value].into_iter().chain(options))? };
-    let result = Box::pin(run_alone(node, run, came)).await;
+    let result = Box::pin(run_alone(node, run, came)).await.and_then(|(reply, receipt)| match reply {
+        Reply::Error(text) | Reply::Unsupported(text) => {
+            Err(Failure::invalid(text.trim_start_matches("ERR ")))
+        }
+        _ => Ok(receipt),
+    });
     result.map_err(|failure| Failure { outcome: failure.outcome.max(outcome), ..failure })
 }
 
@@ -140,9 +145,11 @@ fn run_of(key: &Key, name: &'static str, rest: impl IntoIterator<Item = Bytes>) 
     Ok(Run::pipeline(vec![Command::new(database as u8, words)]))
 }
 
-async fn run_alone(node: &Node, run: Run, came: Came) -> Result<Reply, Failure> {
-    match submit(node, run, came, None).await?.replies.pop() {
+async fn run_alone(node: &Node, run: Run, came: Came) -> Result<(Reply, Option<Receipt>), Failure> {
+    let mut ran = submit(node, run, came, None).await?;
+    match ran.replies.pop() {
         Some(Reply::Failed(failure)) => Err(*failure),
-        reply => reply.ok_or_else(|| Failure::maybe_applied(Reason::Unavailable)),
+        Some(reply) => Ok((reply, ran.receipts.pop())),
+        None => Err(Failure::maybe_applied(Reason::Unavailable)),
     }
 }

@@ -10,6 +10,7 @@ mod clients;
 mod command;
 mod conflicts;
 mod connection;
+mod copies;
 mod figures;
 mod flush;
 mod gramme;
@@ -49,6 +50,7 @@ use tokio::net::TcpStream;
 
 /// Serves one client until it hangs up or breaks the protocol, or until this node drains.
 pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: ConnectionPermit) {
+    let shard = shard.for_connection();
     let mut phase = shard.service.phase.clone();
     let socket = match permit.begin(socket, &phase).await {
         Some(Begun::Stream(socket)) => socket,

@@ -11,8 +11,8 @@ use gramme_core::limits::{KEY_BYTES_MAX, REMOVED_KEYS_MAX, REQUEST_MS};
 use gramme_core::record::Content;
 use gramme_core::{Context, Key, PartitionId, Record};
 use gramme_node::request::{Call, CopyPage, Request, Response};
-use gramme_wire::{Failure, Put};
-use std::cell::Cell;
+use gramme_wire::transact::Receipt;
+use gramme_wire::{Done, Failure, Put};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -105,8 +105,8 @@ pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Res
     let mut removed = Removed { keys: 0, next: Some(from) };
     while let Some(at) = removed.next.take() {
         let cleared = clear_page(service, bucket, at.partition, at.after.clone()).await;
-        let (keys, next_after) = cleared.map_err(|failure| of_several(failure, removed.keys > 0))?;
-        removed.keys += keys;
+        let (receipts, next_after) = cleared.map_err(|failure| of_several(failure, removed.keys > 0))?;
+        removed.keys += receipts.len();
         removed.next = at.behind(next_after, service.partitions());
         if removed.keys >= REMOVED_KEYS_MAX {
             break;
@@ -122,19 +122,19 @@ pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Res
     Ok(removed)
 }
 
-/// Deletes the keys of a bucket, and counts them in `deleted`. Keys that others write meanwhile stay.
+/// Deletes the keys of a bucket, and calls `deleted` with the receipts of each page. Keys that others write meanwhile stay.
 pub(crate) async fn clear(
     service: &Service,
     bucket: &str,
-    deleted: &Cell<usize>,
+    deleted: &impl Fn(Vec<Receipt>),
 ) -> Result<(), Box<Failure>> {
     let partitions = (0..service.partitions()).map(|number| Ok(PartitionId(number as u16)));
     stream::iter(partitions)
         .try_for_each_concurrent(PARTITIONS_AT_ONCE, async |partition| {
             let mut after = None;
             loop {
-                let (keys, next) = clear_page(service, bucket, partition, after).await?;
-                deleted.set(deleted.get() + keys);
+                let (receipts, next) = clear_page(service, bucket, partition, after).await?;
+                deleted(receipts);
                 match next {
                     Some(_) => after = next,
                     None => return Ok(()),
@@ -144,18 +144,18 @@ pub(crate) async fn clear(
         .await
 }
 
-/// Deletes the keys of one page. Returns how many there were, and where the next page starts.
+/// Deletes the keys of one page. Returns a receipt for each, and where the next page starts.
 async fn clear_page(
     service: &Service,
     bucket: &str,
     partition: PartitionId,
     after: Option<Bytes>,
-) -> Result<(usize, Option<Bytes>), Box<Failure>> {
+) -> Result<(Vec<Receipt>, Option<Bytes>), Box<Failure>> {
     let listed = Listing::of(bucket).page(service, partition, after).await?;
     let deletions = listed.entries.iter().map(|(key, record)| delete(service, bucket, key, record));
     let deleted = stream::iter(deletions.collect::<Vec<_>>()).buffer_unordered(KEYS_AT_ONCE);
-    match deleted.try_collect::<Vec<()>>().await {
-        Ok(deleted) => Ok((deleted.len(), listed.next_after)),
+    match deleted.map_ok(|done| Receipt::new(partition, &done)).try_collect().await {
+        Ok(receipts) => Ok((receipts, listed.next_after)),
         Err(failure) => Err(of_several(failure, listed.entries.len() > 1)),
     }
 }
@@ -185,15 +185,17 @@ pub(crate) async fn is_used(service: &Service, bucket: &str) -> Result<bool, Box
     Ok(false)
 }
 
-async fn delete(service: &Service, bucket: &str, key: &[u8], record: &Record) -> Result<(), Box<Failure>> {
+async fn delete(service: &Service, bucket: &str, key: &[u8], record: &Record) -> Result<Done, Box<Failure>> {
     let key = Key::new(bucket, key).map_err(|bad| {
         Failure::not_applied(gramme_wire::Reason::Invalid(format!("a home sent a key that is none: {bad}")))
     })?;
     let put = Put {
         context: Some(Context::of(record, None)),
+        // FLUSHDB sends no events in Redis.
+        events: service.cluster.channels.notifications().flags.is_on().then(Box::default),
         ..Put::new(key, Content::Tombstone, crate::random::request_id())
     };
-    super::put(service, REQUEST_MS, put).await.map(|_| ())
+    super::put(service, REQUEST_MS, put).await
 }
 
 /// Returns a position after all keys of a bucket: the bucket's name, and the greatest key that a bucket can have.

@@ -1,5 +1,6 @@
 //! Has the shard that owns a key serve a request.
 
+use super::receipts::Receipts;
 use crate::metrics::ShardMetrics;
 use crate::peers::Relay;
 use crate::random::Random;
@@ -10,7 +11,9 @@ use gramme_core::limits::REQUEST_MS;
 use gramme_node::Node;
 use gramme_node::request::{Call, Get, Got, Request, Response};
 use gramme_wire::resp::Reply;
+use gramme_wire::transact::Receipt;
 use gramme_wire::{Done, Failure, Put};
+use std::cell::RefCell;
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,6 +40,8 @@ pub(crate) struct ShardHandle {
     pub(crate) metrics: Rc<ShardMetrics>,
     pub(crate) random: Rc<Random>,
     pub(crate) relay: Rc<Relay>,
+    /// The writes that were made through this handle. Each Redis connection has its own.
+    pub(crate) receipts: Rc<RefCell<Receipts>>,
 }
 
 impl Route for ShardHandle {
@@ -60,7 +65,29 @@ impl ShardHandle {
     pub(crate) async fn reply_to(&self, request: Request) -> Result<Reply, Box<Failure>> {
         match self.send(Call::new(REQUEST_MS, request)).await {
             Response::Reply(reply) => Ok(reply),
+            Response::Stored(receipt) => {
+                self.note_receipts(receipt);
+                Ok(Reply::Ok)
+            }
             other => Err(failure_of(other)),
+        }
+    }
+
+    /// Returns the handle for a new connection.
+    pub(crate) fn for_connection(self) -> ShardHandle {
+        ShardHandle { receipts: Rc::default(), ..self }
+    }
+
+    pub(crate) fn note_receipts(&self, receipts: impl IntoIterator<Item = Receipt>) {
+        receipts.into_iter().for_each(|receipt| self.receipts.borrow_mut().add(receipt));
+    }
+
+    /// Asks the homes whether they have the writes of a receipt, until so many have said so.
+    pub(crate) async fn confirm(&self, receipt: Receipt, wanted: u8) {
+        if let Response::Confirmed(homes) =
+            self.send(Call::new(REQUEST_MS, Request::Confirm(receipt, wanted))).await
+        {
+            self.receipts.borrow_mut().confirmed(receipt, homes);
         }
     }
 }

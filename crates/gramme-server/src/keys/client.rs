@@ -10,7 +10,9 @@ use gramme_core::bucket::{Level, Mode};
 use gramme_core::gossip::level::NUMBERS_FROM;
 use gramme_core::limits::REQUEST_MS;
 use gramme_core::record::Content;
+use gramme_core::ring::partition_of;
 use gramme_node::request::{Get, Got};
+use gramme_wire::transact::Receipt;
 use gramme_wire::{Done, Failure, Put};
 use std::cell::RefCell;
 
@@ -72,7 +74,9 @@ impl KeyClient<'_> {
     pub(crate) async fn write_as(&self, put: Put, timeout_ms: u64) -> Result<Done, Box<Failure>> {
         let put = Put { w: put.w.or(self.w), explain: self.steps.is_some(), ..put };
         let key = put.explain.then(|| put.key.clone());
+        let partition = partition_of(&put.key, self.shard.service.partitions());
         let done = call::put(self.shard, timeout_ms, put).await;
+        self.shard.note_receipts(done.iter().map(|done| Receipt::new(partition, done)));
         self.note(key, done.as_ref().map_or_else(|failure| &failure.explain, |done| &done.explain));
         done
     }

@@ -65,7 +65,7 @@ impl Relay {
         answers.into_iter().map(clients).fold(own, u64::saturating_add)
     }
 
-    /// Sends a script's message to all nodes, without waiting for their answers.
+    /// Sends a script's message or a keyspace notification to all nodes, without waiting for their answers.
     pub(crate) fn publish_for_script(&self, channel: &Bytes, message: &Bytes) {
         let (subject, channel, message) = (Subject::Channel, channel.clone(), message.clone());
         self.cluster.channels.publish_relayed(subject, &channel, &message);
@@ -140,6 +140,10 @@ impl Relay {
     pub(super) fn hear(&self, connection: &Connection, heard: PubSub) {
         let (channels, scripts) = (&self.cluster.channels, &self.cluster.scripts);
         let answer = match heard {
+            PubSub::Publish { number: 0, subject, channel, message } => {
+                channels.publish_relayed(subject, &channel, &message);
+                return;
+            }
             PubSub::Publish { number, subject, channel, message } => {
                 PubSub::Received { number, clients: channels.publish_relayed(subject, &channel, &message) }
             }

@@ -5,6 +5,7 @@ mod counters;
 mod groups;
 mod keyspace;
 mod network;
+mod notifications;
 mod partitions;
 mod scripts;
 mod transactions;

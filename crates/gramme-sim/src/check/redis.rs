@@ -1,6 +1,6 @@
 //! While nodes can reach each other, Redis clients see one Redis and no request fails. With faults the weaker rules of
 //! [`check_with_faults`] hold, and afterwards the strict ones again. A script's message is published once, if its
-//! writes count. No lock is left.
+//! writes count. The keyspace notifications of a key tell a possible story. No lock is left.
 
 use crate::evidence::{Evidence, Violation};
 use crate::redis::RedisHistory;
@@ -42,6 +42,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         report("redis failure", format!("a request failed in a healthy cluster: {failure}"));
     }
     wrong_message(history).into_iter().for_each(|text| report("redis publish", text));
+    wrong_event(history).into_iter().for_each(|text| report("redis events", text));
     history.locks_left.iter().for_each(|text| report("locks left", text.clone()));
     violations
 }
@@ -52,6 +53,30 @@ pub fn with_faults(history: &RedisHistory) -> Verdict {
     let check = if history.has_crashes { check_with_faults } else { check_without_crashes };
     check(&history.work.operations, &history.final_reads.operations, clock_error)
 }
+
+/// In a healthy run a key gets `new`, other events, and one that ends it, again and again. Every lease ends.
+fn wrong_event(history: &RedisHistory) -> Option<String> {
+    let mut by_key: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let events =
+        history.published.iter().filter_map(|message| message.strip_prefix(KEYSPACE)?.rsplit_once(' '));
+    events.filter(|_| history.is_healthy).for_each(|(key, event)| by_key.entry(key).or_default().push(event));
+    by_key.into_iter().find_map(|(key, events)| {
+        let mut exists = false;
+        for (position, &event) in events.iter().enumerate() {
+            let replaces = matches!(events.get(position + 1), Some(&("rename_to" | "copy_to")));
+            if exists == (event == "new") && !replaces {
+                return Some(format!(
+                    "the events of {key} are impossible: {}",
+                    events[..=position].join(" ")
+                ));
+            }
+            exists = !matches!(event, "del" | "expired" | "rename_from");
+        }
+        (exists && key.ends_with("lease")).then(|| format!("{key} has never expired: {}", events.join(" ")))
+    })
+}
+
+const KEYSPACE: &str = "__keyspace@";
 
 /// Compares the messages of [`Script::Announce`], a token and a number each, with the replies of its runs.
 fn wrong_message(history: &RedisHistory) -> Option<String> {
@@ -65,7 +90,7 @@ fn wrong_message(history: &RedisHistory) -> Option<String> {
         }
     }
     let mut published = BTreeSet::new();
-    for message in &history.published {
+    for message in history.published.iter().filter(|message| !message.starts_with(KEYSPACE)) {
         let parts = message.rsplit_once(' ').and_then(|(run, number)| Some((run, *runs.get(run)?, number)));
         let Some((run, operation, number)) = parts else {
             return Some(format!("nobody published {message:?}"));

@@ -154,6 +154,7 @@ impl RedisClient {
     ) -> Vec<Reply> {
         let ran = match response {
             Response::Reply(reply) => return vec![from_wire(&reply, reason)],
+            Response::Stored(_) => return vec![from_wire(&WireReply::Ok, reason)],
             Response::Ran(ran) => ran,
             other => return request.failed(Reply::Error(format!("{other:?}"))),
         };

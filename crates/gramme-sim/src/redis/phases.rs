@@ -12,6 +12,7 @@ use crate::timer::Sleep;
 use crate::world::name;
 use futures_util::future::{LocalBoxFuture, join_all};
 use gramme_check::redis::{Mix, Reply, Workload, final_reads};
+use gramme_core::notifications::{Flags, Notifications};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -29,6 +30,10 @@ impl<'a> Phases<'a> {
     /// Returns `None` if the plan has no Redis clients.
     pub(crate) fn new(plan: &'a Plan, cluster: &Cluster) -> Option<Phases<'a>> {
         let knobs = plan.knobs.redis.as_ref()?;
+        if knobs.notifies {
+            let flags = Flags::parse(b"KAn").expect("these flags exist");
+            cluster.world().notifications.set(Notifications { flags, expired_since_ms: 0 });
+        }
         let work = Rc::new(Shared {
             cluster: cluster.clone(),
             doors: (0..plan.knobs.machines()).collect(),

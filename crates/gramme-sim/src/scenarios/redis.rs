@@ -117,6 +117,20 @@ pub(super) const HANDOVER: Scenario = Scenario {
     )
 };
 
+pub(super) const EVENTS: Scenario = Scenario {
+    set: |knobs, rng| {
+        (RING.set)(knobs, rng);
+        let redis = redis(knobs);
+        redis.set_mixes(&[Mix::Lease, rng.pick(&[Mix::Lease, Mix::Registers, Mix::Queue])]);
+        redis.notifies = true;
+    },
+    ..scenario(
+        "redis-events",
+        "leases expire and send keyspace notifications while the ring changes",
+        RING.faults,
+    )
+};
+
 pub(super) const ECHO: Scenario = Scenario {
     set: |knobs, rng| healthy(knobs, rng, 2_000, 250),
     must: &["fault: duplicate"],

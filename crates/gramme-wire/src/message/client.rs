@@ -7,6 +7,7 @@ use gramme_core::collection::{self, Edit, Expected, To};
 use gramme_core::counter::NoSum;
 use gramme_core::limits::SIBLING_BYTES_VALUES_MAX;
 use gramme_core::limits::elements_ms;
+use gramme_core::notifications::Event;
 use gramme_core::record::{Content, Spent, checksum};
 use gramme_core::{Context, Dot, Key, NodeId, Outcome, Record, RequestId};
 use std::fmt;
@@ -39,6 +40,8 @@ pub struct Put {
     pub expect: Option<Expect>,
     /// Whether the answer should say which nodes were asked and when each answered.
     pub explain: bool,
+    /// The keyspace notifications of the write. With `None` they follow from its operation.
+    pub events: Option<Box<[Event]>>,
 }
 
 impl Put {
@@ -64,6 +67,7 @@ impl Put {
             buffered: None,
             expect: None,
             explain: false,
+            events: None,
         }
     }
 
@@ -91,6 +95,7 @@ impl Put {
             + self.op.value_len()
             + bytes
             + count * EDIT_OVERHEAD_BYTES
+            + self.events.as_ref().map_or(0, |events| events.len())
     }
 
     /// Returns how many elements the write changes, and their bytes.

@@ -42,6 +42,8 @@ pub enum PeerReply {
     Merge,
     /// The answer to `Check`, with one item for each key.
     Checked { latest: Vec<Latest> },
+    /// The answer to `Confirm` and `Notify`.
+    Confirmed { is_durable: bool },
     /// The answer to `Forward` and `Set`.
     Forward { result: Result<Box<Done>, Box<Failure>> },
     /// The answer to `List`.

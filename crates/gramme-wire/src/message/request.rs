@@ -70,6 +70,10 @@ pub enum PeerRequest {
     ReadPrimary { key: Key, have: Option<Mark>, base: Option<u64> },
     /// Like `Forward`, for a Redis SET. The receiver refuses unless it is the key's primary and nobody holds the key's lock.
     Set { put: Box<Put> },
+    /// A node whose client has sent WAIT asks a home whether it has these writes of an incarnation on disk.
+    Confirm { incarnation: Incarnation, first: u64, last: u64 },
+    /// A node whose client has changed the setting for keyspace notifications hands its gossip entry to a peer, shard 0 to shard 0.
+    Notify { entry: gramme_core::gossip::Entry },
     /// A coordinator asks a replica for a page of a partition's keys in order, for a list.
     List {
         bucket: String,

@@ -12,6 +12,7 @@ use gramme_core::collection::{Edit, Edits, Expected, Kind, To};
 use gramme_core::counter::{self, NoSum};
 use gramme_core::hlc::Stamp;
 use gramme_core::limits::{EXPLAIN_LINES_MAX, META_ENTRIES_MAX, SPENT_MAX};
+use gramme_core::notifications::Event;
 use gramme_core::record::{Content, Spent};
 use gramme_core::{Context, Dot, Incarnation, NodeId, Outcome, RequestId};
 
@@ -69,9 +70,14 @@ pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
         w.slice(name);
         w.slice(value);
     }
-    write_op(w, &put.op, put.expires_ms.is_some());
-    if let Some(at) = put.expires_ms {
-        w.varint(at);
+    let more_follows = put.expires_ms.is_some() || put.events.is_some();
+    write_op(w, &put.op, more_follows);
+    if more_follows {
+        w.varint(put.expires_ms.unwrap_or(0));
+    }
+    if let Some(events) = &put.events {
+        w.varint(events.len() as u64 + 1);
+        events.iter().for_each(|&event| w.u8(event as u8));
     }
 }
 
@@ -195,6 +201,10 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
     }
     let op = read_op(r, value)?;
     let expires_ms = if r.r.remaining() > 0 { Some(r.r.varint()?).filter(|&at| at > 0) } else { None };
+    // Events of a newer release are skipped.
+    let count = if r.r.remaining() > 0 { r.r.varint()?.checked_sub(1) } else { None };
+    let events = count.map(|count| r.r.raw(usize::try_from(count).unwrap_or(usize::MAX))).transpose()?;
+    let events = events.map(|numbers| numbers.iter().copied().filter_map(Event::from_number).collect());
     let (retry, explain) = (has(PUT_RETRY), has(PUT_EXPLAIN));
     Ok(Put {
         key,
@@ -211,6 +221,7 @@ pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
         buffered,
         expect,
         explain,
+        events,
     })
 }
 

@@ -5,11 +5,13 @@ use super::client::{read_failure, read_put, read_reason, write_failure, write_pu
 use super::source::Source;
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
+use crate::transact::Receipt;
 use crate::{Failure, Put, Reason};
 use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::codec::{decode_record, encode_record, read_clock, write_clock};
 use gramme_core::collection::Kind;
+use gramme_core::gossip::Entry;
 use gramme_core::seen::write_seen;
 use gramme_core::{Clock, Dot, Incarnation, Key, NodeId, PartitionId, Record, Seen, Sibling, Stamp};
 use std::sync::Arc;
@@ -103,7 +105,11 @@ fields! { value, w, r;
     Put: w.nested(|w| write_put(w, value)), r.nested(read_put)?;
 }
 
-structs! { Dot { incarnation, n } }
+structs! {
+    Dot { incarnation, n }
+    Receipt { partition, incarnation, first, last, copies, durable }
+    Entry { stamp, tie, bytes }
+}
 
 /// Encodes a sibling as a record that has nothing else, with a summary in place of a large collection.
 fn encode_sibling(sibling: &Sibling) -> Bytes {

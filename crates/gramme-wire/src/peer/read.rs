@@ -41,6 +41,11 @@ fn read_request_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerRequest
         READ_PRIMARY => PeerRequest::ReadPrimary { key: r.key()?, have: read_mark(r)?, base: read_base(r)? },
         SET => PeerRequest::Set { put: Box::new(read_put(r)?) },
         TRANSACT => PeerRequest::Transact { shard: r.r.u8()?, message: Field::read(r)? },
+        CONFIRM => {
+            let (incarnation, first, last) = Field::read(r)?;
+            PeerRequest::Confirm { incarnation, first, last }
+        }
+        NOTIFY => PeerRequest::Notify { entry: Field::read(r)? },
         CHECK => PeerRequest::Check { keys: Field::read(r)? },
         FETCH => {
             let (key, state, count) = (r.key()?, r.r.u64()?, r.r.count(FETCH_RANGES_MAX)?);
@@ -133,6 +138,7 @@ fn read_reply_fields(r: &mut Source<'_>, tag: u8) -> Result<Option<PeerReply>, W
             PeerReply::Read { complete: r.complete()?, record: r.optional_bytes()?, frontier: r.frontier()? }
         }
         SAME => PeerReply::Same,
+        CONFIRMED => PeerReply::Confirmed { is_durable: r.flag()? },
         CHECKED => PeerReply::Checked { latest: Field::read(r)? },
         CHANGED => PeerReply::Changed { record: r.bytes()?, changes: r.bytes()?, frontier: r.frontier()? },
         FETCH_REPLY => PeerReply::Fetch { page: r.bytes()? },

@@ -39,6 +39,9 @@ pub(super) const CHECK: u8 = 60;
 pub(super) const CHECKED: u8 = 61;
 pub(super) const READ_PRIMARY: u8 = 62;
 pub(super) const SET: u8 = 63;
+pub(super) const CONFIRM: u8 = 70;
+pub(super) const CONFIRMED: u8 = 71;
+pub(super) const NOTIFY: u8 = 72;
 pub(super) const COPY: u8 = 40;
 pub(super) const COPY_REPLY: u8 = 41;
 

@@ -20,7 +20,7 @@ structs! {
     Term { number, node, layout }
     Run { commands, is_multi, watched, r, w, seed, buffer_bytes_max, replied_bytes, is_blocking, explain, level }
     Watched { key, has_value, tag }
-    Ran { replies, end, steps }
+    Ran { replies, end, steps, receipts }
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
     Lock { owner, exclusive, is_slow, insist, r, w, bytes_max, keys }

@@ -35,6 +35,8 @@ fn tag_of_request(request: &PeerRequest) -> u8 {
         PeerRequest::Check { .. } => CHECK,
         PeerRequest::ReadPrimary { .. } => READ_PRIMARY,
         PeerRequest::Set { .. } => SET,
+        PeerRequest::Confirm { .. } => CONFIRM,
+        PeerRequest::Notify { .. } => NOTIFY,
         PeerRequest::List { .. } => LIST,
         PeerRequest::Copy { .. } => COPY,
         PeerRequest::Ping => PING,
@@ -61,6 +63,7 @@ fn tag_of_reply(reply: &PeerReply) -> u8 {
         PeerReply::Read { .. } => READ_REPLY,
         PeerReply::Same => SAME,
         PeerReply::Checked { .. } => CHECKED,
+        PeerReply::Confirmed { .. } => CONFIRMED,
         PeerReply::Changed { .. } => CHANGED,
         PeerReply::Fetch { .. } => FETCH_REPLY,
         PeerReply::Unknown => UNKNOWN,
@@ -138,6 +141,8 @@ fn write_request_fields(w: &mut FrameWriter<'_>, request: &PeerRequest) {
             w.u8(*shard);
             message.write(w);
         }
+        PeerRequest::Confirm { incarnation, first, last } => (*incarnation, *first, *last).write(w),
+        PeerRequest::Notify { entry } => entry.write(w),
         PeerRequest::Check { keys } => keys.write(w),
         PeerRequest::List { bucket, prefix, after, keys_max, values } => {
             w.slice(bucket.as_bytes());
@@ -227,6 +232,7 @@ fn write_reply_fields(w: &mut FrameWriter<'_>, reply: &PeerReply) {
             frontier_of(w, frontier);
         }
         PeerReply::Fetch { page } => w.bytes(page),
+        PeerReply::Confirmed { is_durable } => is_durable.write(w),
         PeerReply::Checked { latest } => latest.write(w),
         PeerReply::Watched { tag } => w.u64(*tag),
         PeerReply::Same | PeerReply::Unknown | PeerReply::Merge => {}

@@ -1,5 +1,6 @@
 //! The commands that a door hands to an executor at once, and their replies.
 
+use super::Receipt;
 use crate::resp::Reply;
 use bytes::Bytes;
 use gramme_core::Key;
@@ -65,6 +66,8 @@ pub struct Ran {
     pub end: End,
     /// The steps of the round, if the client wants them.
     pub steps: Vec<String>,
+    /// The writes of these commands, for WAIT.
+    pub receipts: Vec<Receipt>,
 }
 
 /// Why no further command has run. Unless all did, the door may send the rest again.
@@ -136,7 +139,7 @@ impl Command {
 
 impl Ran {
     pub fn new(replies: Vec<Reply>, end: End) -> Ran {
-        Ran { replies, end, steps: Vec::new() }
+        Ran { replies, end, steps: Vec::new(), receipts: Vec::new() }
     }
 
     pub fn is_aborted(&self) -> bool {

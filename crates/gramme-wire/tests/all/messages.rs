@@ -99,10 +99,11 @@ proptest! {
             Body::Request(PeerRequest::Read { base: None, .. }) => &[0],
             Body::Request(PeerRequest::Survey { fence: 0, .. }) | Body::Request(PeerRequest::Freeze { fence: 0, .. }) => &[0],
             Body::Request(PeerRequest::Forward { put }) => match **put {
-                Put { expires_ms: Some(_), .. } => &[],
-                Put { op: Op::Add { .. } | Op::Edit { .. } | Op::Delete { collection: Some(_) }, .. } => &[0],
-                Put { op: Op::SetTtl { .. } | Op::Expire { .. }, .. } => &[0; 3],
-                _ => &[0; 11],
+                Put { events: Some(_), .. } => &[],
+                Put { expires_ms: Some(_), .. } => &[0],
+                Put { op: Op::Add { .. } | Op::Edit { .. } | Op::Delete { collection: Some(_) }, .. } => &[0; 2],
+                Put { op: Op::SetTtl { .. } | Op::Expire { .. }, .. } => &[0; 4],
+                _ => &[0; 12],
             },
             Body::Reply(PeerReply::Forward { result: Ok(done) }) if done.number.is_none() => &[0],
             _ => &[],
@@ -119,7 +120,7 @@ proptest! {
             // A message may end before a field that is left out where it says nothing.
             Ok(Message { body: Body::Request(request), .. }) => {
                 let is_sound = match request {
-                    PeerRequest::Forward { put } => put.expires_ms.is_none(),
+                    PeerRequest::Forward { put } => put.events.is_none(),
                     PeerRequest::Read { base, .. } => base.is_none(),
                     PeerRequest::Merge { changes, .. } => changes.is_empty(),
                     PeerRequest::Survey { fence, .. }

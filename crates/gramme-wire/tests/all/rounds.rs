@@ -35,8 +35,11 @@ fn requests_of_rounds_go_only_to_peers_with_the_feature() {
 
 #[test]
 fn a_truncated_message_of_rounds_is_refused() {
-    // ReadPrimary ends with optional fields, so some of its prefixes are valid.
-    for (name, message) in one_of_each_for_rounds().iter().filter(|(name, _)| name != "read_primary") {
+    // These end with optional fields, so some of their prefixes are valid.
+    for (name, message) in one_of_each_for_rounds()
+        .iter()
+        .filter(|(name, _)| name != "read_primary" && name != "set_with_events")
+    {
         let body = body(message);
         for length in 0..body.len() {
             assert!(peer::decode(body.slice(..length)).is_err(), "{length} bytes of {name}");

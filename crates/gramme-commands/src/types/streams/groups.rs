@@ -13,6 +13,7 @@ use gramme_core::collection::Edit;
 use gramme_core::collection::entries::{Header, Id};
 use gramme_core::collection::groups::{Consumer, Group};
 use gramme_core::limits::{CONSUMER_SEEN_MS, GROUP_NAME_BYTES_MAX};
+use gramme_core::notifications::Event;
 use gramme_wire::resp::Reply;
 
 /// `XGROUP CREATE | SETID | DESTROY | CREATECONSUMER | DELCONSUMER key group ...`.
@@ -170,6 +171,9 @@ pub(super) fn commit(
     is_active: bool,
 ) -> Result<(), Reply> {
     let (before, now_ms) = (group.consumer(&stream(draft, at)?.0, name), draft.now_ms());
+    if before.is_none() {
+        draft.raise(at, Event::XgroupCreateconsumer);
+    }
     if !edits.is_empty()
         || before.is_none_or(|before| now_ms >= before.seen_ms.saturating_add(CONSUMER_SEEN_MS))
     {

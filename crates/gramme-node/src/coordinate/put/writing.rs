@@ -119,6 +119,7 @@ impl Writing {
     }
 
     fn done(&mut self) -> Done {
+        self.minted.announcement = None;
         Done {
             dot: self.minted.dot,
             context: self.minted.context.clone(),
@@ -132,6 +133,11 @@ impl Writing {
     }
 
     fn failure(&mut self) -> Failure {
+        if let Some(mut announcement) = self.minted.announcement.take()
+            && self.spread.own_failed
+        {
+            announcement.cancel();
+        }
         let reason = match self.spread.node.0.store.check() {
             Err(cause) if self.spread.own_failed => Reason::Disk(cause.to_string()),
             _ => self.spread.shortfall.clone(),

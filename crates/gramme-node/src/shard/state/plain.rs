@@ -90,6 +90,7 @@ impl What {
 impl Written {
     /// The answer for the client, once.
     pub(crate) fn done(&mut self, coordinator: NodeId, acks: Acks) -> Done {
+        self.minted.announcement = None;
         Done {
             dot: self.minted.dot,
             context: std::mem::take(&mut self.minted.context),

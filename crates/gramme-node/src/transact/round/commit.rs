@@ -14,7 +14,7 @@ use gramme_core::limits::{COMMIT_BYTES_MAX, KEPT_COMMIT_BYTES_MAX, LOCK_KEYS_MAX
 use gramme_core::locks::Address;
 use gramme_core::{Key, NodeId, Outcome, RequestId};
 use gramme_wire::resp::Reply;
-use gramme_wire::transact::{Change, Commit, Insist, Ran, Transact};
+use gramme_wire::transact::{Change, Commit, Insist, Ran, Receipt, Transact};
 use gramme_wire::{Failure, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +34,11 @@ struct Progress {
     failure: Option<Box<Failure>>,
     /// Whether some change has been stored, or may be.
     may_be_applied: bool,
+    receipts: Receipts,
 }
+
+/// The stored changes, by key.
+type Receipts = Vec<(Key, Receipt)>;
 
 /// A change whose primary has not answered.
 struct Sent {
@@ -53,7 +57,7 @@ impl Round {
         let (changes, work_ms) = self.changes(&mut executed);
         announce_work(&self.node, work_ms).await;
         let publishing = (!executed.messages.is_empty()).then(|| self.line_up_to_publish());
-        let result = self.store(changes, now_ms, work_ms).await;
+        let mut result = self.store(changes, now_ms, work_ms).await;
         if let Some((earlier, _done)) = publishing {
             if let Some(earlier) = earlier {
                 _ = earlier.await;
@@ -61,12 +65,16 @@ impl Round {
             let messages = executed.messages.iter().filter(|_| result.is_ok());
             messages.for_each(|(channel, message)| self.node.0.env.publish(channel, message));
         }
+        let is_shared = self.jobs.len() > 1;
+        if let (Ok(receipts), true) = (&mut result, is_shared) {
+            receipts.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        }
         let steps = self.jobs.iter().any(|job| job.program.run().explain).then(|| self.steps());
         for (job, ending) in std::mem::take(&mut self.jobs).into_iter().zip(executed.outcomes) {
             let Ending::Finished(finished) = ending else {
                 unreachable!("the other jobs have left the round")
             };
-            let mut reply = reply_of(&job, finished, &result);
+            let mut reply = reply_of(&job, finished, &result, is_shared);
             if let (Ok(ran), Some(steps), true) = (&mut reply, &steps, job.program.run().explain) {
                 ran.steps.clone_from(steps);
             }
@@ -94,6 +102,8 @@ impl Round {
             let is_kept = executed.transaction_keys.contains(&key);
             let mut put = change.into_put(key, request, grant.clock.clone());
             put.w = w;
+            put.events =
+                executed.events.as_mut().map(|events| events.remove(&put.key).unwrap_or_default().into());
             let replaces = put.op.edits().is_none_or(|edits| edits.clears);
             let replaced = grant
                 .value
@@ -123,7 +133,7 @@ impl Round {
         changes: Vec<Arc<Change>>,
         now_ms: u64,
         work_ms: u64,
-    ) -> Result<(), Box<Failure>> {
+    ) -> Result<Receipts, Box<Failure>> {
         let ended_below = self.node.0.rounds.mailboxes.borrow().keys().next().copied().unwrap_or_default();
         let (owner, stamp) = (self.owner, self.node.next_stamp());
         let blank = Commit {
@@ -144,6 +154,7 @@ impl Round {
             timeout: time_for(work_ms),
             failure: None,
             may_be_applied: changes.iter().any(|change| change.is_kept),
+            receipts: Vec::with_capacity(changes.len()),
         };
         let parts = parts_of(&changes);
         for (nth, part) in parts.iter().enumerate() {
@@ -158,7 +169,9 @@ impl Round {
             }
         }
         let outcome = if progress.may_be_applied { Outcome::MaybeApplied } else { Outcome::NotApplied };
-        progress.failure.map_or(Ok(()), |failure| Err(Box::new(Failure { outcome, ..*failure })))
+        progress
+            .failure
+            .map_or(Ok(progress.receipts), |failure| Err(Box::new(Failure { outcome, ..*failure })))
     }
 
     async fn send_part(&mut self, progress: &mut Progress, part: &[Arc<Change>], is_last: bool) {
@@ -235,7 +248,10 @@ impl Round {
                 }
                 for (key, result) in results {
                     match result {
-                        Ok(()) => progress.may_be_applied |= progress.open.remove(&key).is_some(),
+                        Ok(receipt) => {
+                            progress.may_be_applied |= progress.open.remove(&key).is_some();
+                            progress.receipts.push((key, receipt));
+                        }
                         Err(failure) if progress.open.get(&key).is_some_and(|sent| sent.to == from.node) => {
                             self.failed(progress, &key, failure);
                         }
@@ -373,9 +389,18 @@ fn parts_of(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
 }
 
 /// Returns what the door of a job learns.
-fn reply_of(job: &Job, finished: Finished, stored: &Result<(), Box<Failure>>) -> Result<Ran, Box<Failure>> {
+fn reply_of(
+    job: &Job,
+    finished: Finished,
+    stored: &Result<Receipts, Box<Failure>>,
+    is_shared: bool,
+) -> Result<Ran, Box<Failure>> {
     let Finished { result, writers, .. } = finished;
-    let Err(failure) = stored else { return result };
+    let failure = match stored {
+        Ok(_) if writers.is_empty() => return result,
+        Ok(all) => return result.map(|ran| Ran { receipts: receipts_of(job, all, is_shared), ..ran }),
+        Err(failure) => failure,
+    };
     let unchanged = Box::new(Failure { outcome: Outcome::NotApplied, ..(**failure).clone() });
     if writers.is_empty() || failure.outcome == Outcome::NotApplied {
         return Err(unchanged);
@@ -395,6 +420,19 @@ fn reply_of(job: &Job, finished: Finished, stored: &Result<(), Box<Failure>>) ->
         *reply = Reply::Failed(if writers.contains(&position) { failure.clone() } else { unchanged.clone() });
     }
     Ok(ran)
+}
+
+/// Returns the receipts of the keys that a job may have written. Those of a round that it has shared are in order of key.
+fn receipts_of(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
+    let mut receipts = Vec::new();
+    if is_shared && !job.program.may_use_any_key() {
+        let positions =
+            job.program.keys().filter_map(|(key, _)| all.binary_search_by(|(other, _)| other.cmp(key)).ok());
+        positions.for_each(|position| all[position].1.add_to(&mut receipts));
+    } else {
+        all.iter().for_each(|(_, receipt)| receipt.add_to(&mut receipts));
+    }
+    receipts
 }
 
 /// How many primaries a change goes to at most.

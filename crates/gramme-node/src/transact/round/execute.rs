@@ -48,7 +48,8 @@ impl Round {
             (SHARD_SCRIPT_MS, SHARD_VISITS_MAX)
         };
         let script_limits = script::Limits { time_ms, visits_max, meter: self.node.0.env.script_meter() };
-        Conditions { settings, now_ms, script_limits, visits_max, are_limits_final }
+        let notifications = self.node.0.env.notifications().flags;
+        Conditions { settings, now_ms, script_limits, visits_max, are_limits_final, notifications }
     }
 }
 

@@ -4,16 +4,19 @@
 //! the node disconnects the client, which then knows that it has missed some.
 
 use super::session::sentinel::events;
+use crate::users::Who;
 use bytes::Bytes;
 use gramme_commands::glob::Pattern;
+use gramme_core::gossip::user::Right;
 use gramme_core::limits::{
     CHANNEL_BYTES_MAX, SUBSCRIBER_BYTES_MAX, SUBSCRIBERS_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
 };
+use gramme_core::notifications::{Notifications, revealed_key};
 use gramme_wire::outgoing::SHARED_BYTES_MIN;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
@@ -25,6 +28,8 @@ pub(crate) struct Channels {
     held: Arc<AtomicUsize>,
     /// The most bytes for subscriptions, and again for messages, that the node's memory limit allows.
     affordable_bytes: OnceLock<usize>,
+    /// The bits of the setting for keyspace notifications.
+    notifications: AtomicU64,
 }
 
 #[derive(Default)]
@@ -44,6 +49,14 @@ impl Channels {
     /// Lowers the limits of subscriptions and of waiting messages to `bytes` each. Only the first call counts.
     pub(crate) fn limit_memory(&self, bytes: usize) {
         self.affordable_bytes.get_or_init(|| bytes);
+    }
+
+    pub(crate) fn notifications(&self) -> Notifications {
+        Notifications::from_bits(self.notifications.load(Relaxed))
+    }
+
+    pub(crate) fn set_notifications(&self, setting: Notifications) {
+        self.notifications.store(setting.to_bits(), Relaxed);
     }
 
     fn affordable(&self, bytes_max: usize) -> usize {
@@ -270,13 +283,18 @@ impl Subscriber {
         self.bell.notify_one();
     }
 
-    /// Takes the next message.
-    pub(super) fn next(&self) -> Option<Reply> {
-        let mut waiting = self.lock();
-        let heard = waiting.messages.pop_front()?;
-        waiting.bytes -= heard.bytes();
-        drop(waiting);
-        Some(heard.reply())
+    /// Takes the next message. Skips keyspace notifications about keys that the user may not read.
+    pub(super) fn next(&self, who: &Who) -> Option<Reply> {
+        loop {
+            let mut waiting = self.lock();
+            let heard = waiting.messages.pop_front()?;
+            waiting.bytes -= heard.bytes();
+            drop(waiting);
+            let key = revealed_key(&heard.message.channel, &heard.message.body);
+            if key.is_none_or(|(bucket, key)| who.may_with(Right::Read, bucket, key)) {
+                return Some(heard.reply());
+            }
+        }
     }
 
     /// Returns how many bytes of messages wait, or `None` if there were too many.
@@ -322,12 +340,12 @@ mod tests {
         assert!(client.waiting_bytes().is_some_and(|bytes| bytes > half.len()));
         channels.publish(Subject::Channel, &name("news"), &half);
         assert_eq!(client.waiting_bytes(), None);
-        assert!(client.next().is_none());
+        assert!(client.next(&Who::Anyone).is_none());
         let whole = Bytes::from(vec![0; SUBSCRIBER_BYTES_MAX + 1]);
         let other = Subscriber::new(2);
         channels.subscribe(Subject::Channel, &name("news"), &other).unwrap();
         channels.publish(Subject::Channel, &name("news"), &whole);
-        assert!(other.next().is_some(), "a single message may be larger");
+        assert!(other.next(&Who::Anyone).is_some(), "a single message may be larger");
         assert_eq!(other.waiting_bytes(), Some(0));
     }
 
@@ -349,7 +367,7 @@ mod tests {
         }
         assert!(clients.iter().any(|client| client.waiting_bytes().is_none()), "some had to go");
         assert!(clients.iter().any(|client| client.waiting_bytes().is_some()), "and others stay");
-        clients.iter().for_each(|client| while client.next().is_some() {});
+        clients.iter().for_each(|client| while client.next(&Who::Anyone).is_some() {});
         assert_eq!(channels.held.load(Relaxed), 0);
     }
 

@@ -11,6 +11,7 @@ use crate::service::Service;
 use bytes::Bytes;
 use gramme_commands::table::{Entry, Run};
 use gramme_commands::{Access, Action, Expiry, KeyCommand};
+use gramme_core::notifications::Event;
 use gramme_core::record::Content;
 use gramme_core::ring::partition_of;
 use gramme_core::{Key, Outcome};
@@ -184,7 +185,10 @@ impl Command {
             (Action::Get | Action::Set(..), _) if self.explain => {
                 legacy::run_alone(command, client, self.scope).await
             }
-            (Action::Get, Some(key)) => {
+            // Only a round sends `keymiss`.
+            (Action::Get, Some(key))
+                if !shard.service.cluster.channels.notifications().flags.wants(Event::Keymiss) =>
+            {
                 shard.reply_to(Request::GetString(Get { r, ..Get::new(key.clone()) })).await
             }
             (Action::Set(value, expiry), Some(key)) if !is_past(expiry) => {

@@ -1,10 +1,11 @@
 //! Runs the commands that a client has sent, in batches.
 
 use super::command::Command;
+use super::session::blocked::Awaited;
 use super::session::{Dispatched, Session};
 use super::slow::{Began, SLOW};
 use super::waiting::{self, Started};
-use super::{ShardHandle, legacy, rounds, script, table};
+use super::{ShardHandle, copies, legacy, rounds, script, table};
 use crate::mailbox::Door;
 use crate::metrics::Op;
 use bytes::{Buf, Bytes, BytesMut};
@@ -83,7 +84,7 @@ pub(super) async fn take_commands(
                         reply(shard, session, out, op, &began, &answer);
                     }
                     Started::Blocked(waiting) => {
-                        session.block(waiting);
+                        session.block(Awaited::Keys(waiting));
                         return Taken::Some;
                     }
                 }
@@ -93,6 +94,18 @@ pub(super) async fn take_commands(
                     batch.finish(shard, session, out).await;
                 }
                 batch.add(command, Began::new(args, started));
+            }
+            Dispatched::Session(entry) if matches!(entry.name, "wait" | "waitaof") => {
+                batch.finish(shard, session, out).await;
+                match Box::pin(copies::start(shard, &args)).await {
+                    Ok(answer) => {
+                        reply(shard, session, out, Op::Other, &Began::new(args, Instant::now()), &answer)
+                    }
+                    Err(awaited) => {
+                        session.block(Awaited::Copies(awaited));
+                        return Taken::Some;
+                    }
+                }
             }
             Dispatched::Session(entry) => {
                 batch.finish(shard, session, out).await;

@@ -55,6 +55,7 @@ fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[By
         Needs::Nothing => None,
         Needs::Keys(rights) => of_keys(rights),
         Needs::Database(right) => with(right, scope.bucket(), b""),
+        Needs::All(_) if entry.name == "config" && word(&args[1]) == "set" => all(Admin),
         Needs::All(right) => all(right),
         Needs::Arguments => match entry.name {
             "set" if args[3..].iter().any(|option| option.eq_ignore_ascii_case(b"get")) => {

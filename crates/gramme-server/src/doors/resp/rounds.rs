@@ -47,10 +47,10 @@ pub(super) async fn run(
     guard: Option<Guard>,
 ) -> Result<Ran, Box<Failure>> {
     if run.commands.iter().all(|command| command.script.is_none()) {
-        return Ok(shard.node.submit(run, emptied::last(), guard).await?);
+        return submit(shard, run, guard).await;
     }
     loop {
-        let ran = shard.node.submit(run.clone(), emptied::last(), None).await?;
+        let ran = submit(shard, run.clone(), None).await?;
         let End::NeedsListing(position, pattern) = &ran.end else { return Ok(ran) };
         // A listing must show what the commands before its script have written.
         let Some(command) = run.commands.get_mut(*position as usize).filter(|_| ran.replies.is_empty())
@@ -60,6 +60,12 @@ pub(super) async fn run(
         let scope = Scope { database: command.database.into(), ..scope };
         script::list_keys(shard, scope, pattern.clone(), &mut command.listings).await;
     }
+}
+
+async fn submit(shard: &ShardHandle, run: Run, guard: Option<Guard>) -> Result<Ran, Box<Failure>> {
+    let mut ran = shard.node.submit(run, emptied::last(), guard).await?;
+    shard.note_receipts(ran.receipts.drain(..));
+    Ok(ran)
 }
 
 /// Returns the reply of a run that had one command.

@@ -6,12 +6,14 @@ use gramme_commands::table::{self, Entry, Needs};
 use gramme_core::gossip::user::Right;
 
 /// Commands whose right depends on their arguments, each with a user who may not run it.
-const BY_ARGUMENTS: [(&str, &str); 33] = [
+const BY_ARGUMENTS: [(&str, &str); 35] = [
     ("acl list", "no-administrator"),
     ("acl setuser no-reader allkeys +@all", "no-administrator"),
     ("client list", "no-administrator"),
     ("client kill type normal", "no-administrator"),
     ("client unblock 1", "no-administrator"),
+    ("config set notify-keyspace-events KEA", "no-administrator"),
+    ("config get *", "shopkeeper"),
     ("set k v", "no-writer"),
     ("set k v ex 9 get", "no-reader"),
     ("scan 0", "no-reader"),

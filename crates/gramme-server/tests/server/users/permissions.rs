@@ -79,3 +79,22 @@ fn a_user_with_permissions_on_a_prefix_may_read_the_settings_of_that_bucket() {
     );
     ask(&cluster, 0, &shop, "GET", "/v1/buckets/flags", &Value::Null).problem(403);
 }
+
+#[test]
+fn a_subscriber_gets_only_the_notifications_of_keys_that_it_may_read() {
+    let cluster = Cluster::start(&ONE);
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let shop = add(&cluster, &admin, "shop", &["read:redis-channels", "read:default/shop-"]);
+    let [mut writer, mut subscriber] = [&admin, &shop].map(|token| {
+        let mut redis = Redis::connect(cluster.resp(0));
+        assert_eq!(redis.ask(&format!("AUTH {token}")), "+OK");
+        redis
+    });
+    assert_eq!(writer.ask("CONFIG SET notify-keyspace-events KEA"), "+OK");
+    subscriber.ask("PSUBSCRIBE *");
+    for command in ["SET secret 1", "SELECT 1", "SET shop-1 1", "SELECT 0", "SET shop-2 1"] {
+        assert_eq!(writer.ask(command), "+OK");
+    }
+    assert_eq!(subscriber.hear(), "[pmessage * __keyspace@0__:shop-2 set]");
+    assert_eq!(subscriber.hear(), "[pmessage * __keyevent@0__:set shop-2]");
+}

@@ -9,6 +9,7 @@ use gramme_core::collection::fetch::Wanted;
 use gramme_core::collection::{Edit, Edits, Kind, To};
 use gramme_core::gossip::{self, Line, Name, PARTS};
 use gramme_core::limits::STAGED_KEY_BYTES_MAX;
+use gramme_core::notifications::Event;
 use gramme_core::paxos::{Decree, Says};
 use gramme_core::record::Spent;
 use gramme_core::seen::SeenRow;
@@ -295,6 +296,7 @@ fn put() -> impl Strategy<Value = Put> {
                 buffered: explain.then_some(retry),
                 expect: retry.then_some(if explain { Expect::Absent } else { Expect::Tag(u64::from(pw)) }),
                 explain,
+                events: Event::from_number(pw).map(|event| vec![event; usize::from(retry)].into()),
             },
         )
 }

@@ -54,6 +54,7 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         buffered: Some(true),
         expect: Some(Expect::Tag(0x7a6)),
         explain: true,
+        events: None,
     };
     let bare_put = Put {
         op: Op::Delete { collection: None },

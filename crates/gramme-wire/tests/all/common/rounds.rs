@@ -5,7 +5,9 @@ use bytes::Bytes;
 use gramme_core::bucket::Level;
 use gramme_core::codec::Mark;
 use gramme_core::collection::{Edit, Edits, Kind, To};
+use gramme_core::gossip::Entry;
 use gramme_core::locks::{Address, Owner};
+use gramme_core::notifications::Event;
 use gramme_core::record::checksum;
 use gramme_core::terms::Term;
 use gramme_core::{
@@ -13,8 +15,8 @@ use gramme_core::{
 };
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Claim, Command, Commit, End, Grant, Granted, Insist, Latest, Lock, Ran, Read, Recover, Refused,
-    Run, Taken, Transact, Wanted, Watched,
+    Change, Claim, Command, Commit, End, Grant, Granted, Insist, Latest, Lock, Ran, Read, Receipt, Recover,
+    Refused, Run, Taken, Transact, Wanted, Watched,
 };
 use gramme_wire::{Body, Failure, Message, Op, PeerReply, PeerRequest, Put, Reason};
 use std::sync::Arc;
@@ -23,12 +25,28 @@ const STAMP: Stamp = Stamp(0x0123_4567_89ab_cdef);
 const OWNER: Owner =
     Owner { age: Stamp(1 << 40), executor: Address { node: NodeId(2), shard: 1 }, round: 300, attempt: 3 };
 const DOT: Dot = Dot { incarnation: Incarnation(0xa1), n: 300 };
+const RECEIPT: Receipt = Receipt {
+    partition: PartitionId(3),
+    incarnation: DOT.incarnation,
+    first: 7,
+    last: 300,
+    copies: 2,
+    durable: 1,
+};
 
 /// Every variant, with every optional part present and absent: the golden file `rounds.txt`.
 pub(crate) fn one_of_each_for_rounds() -> Vec<(String, Message)> {
     let (have, latest) =
         (Some(Mark { dot: DOT, checksum: 7 }), vec![Latest::Nothing, Latest::Write(DOT), Latest::Unknown]);
-    let others: [(_, Body); 6] = [
+    let with_events = Put { events: Some([Event::Del, Event::Keymiss].into()), ..put(Op::add(1)) };
+    let others: [(_, Body); 10] = [
+        ("confirm", PeerRequest::Confirm { incarnation: DOT.incarnation, first: 7, last: 300 }.into()),
+        ("confirmed", PeerReply::Confirmed { is_durable: true }.into()),
+        (
+            "notify",
+            PeerRequest::Notify { entry: Entry { stamp: STAMP, tie: 2, bytes: "12345678".into() } }.into(),
+        ),
+        ("set_with_events", PeerRequest::Set { put: Box::new(with_events) }.into()),
         ("check", PeerRequest::Check { keys: vec![key("a"), key("b")] }.into()),
         ("checked", PeerReply::Checked { latest }.into()),
         ("read_primary", PeerRequest::ReadPrimary { key: key("a"), have, base: Some(9) }.into()),
@@ -82,7 +100,11 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
     let taken = Taken { key: key("a"), kind: Kind::List, elements: vec![("1".into(), "job".into())] };
     let claims =
         vec![Claim { id: 5, ticket: 6, taken: Some(taken) }, Claim { id: 7, ticket: 8, taken: None }];
-    let explained = Ran { steps: vec!["0 ms locked".into()], ..Ran::new(vec![Reply::Ok], End::Complete) };
+    let explained = Ran {
+        steps: vec!["0 ms locked".into()],
+        receipts: vec![RECEIPT],
+        ..Ran::new(vec![Reply::Ok], End::Complete)
+    };
     vec![
         ("run_multi", Transact::Run { id: 5, queue: Some(key("jobs:")), run: Arc::new(multi) }),
         ("run_blocking", Transact::Run { id: 5, queue: None, run: Arc::new(blocking) }),
@@ -207,7 +229,7 @@ fn about_commits() -> Vec<(&'static str, Transact)> {
     let (partition, term) = (PartitionId(258), Term { number: 4, node: NodeId(3), layout: 2 });
     let recover = Recover { terms: vec![(partition, term)], lost: vec![NodeId(1)], waits_for_lost: true };
     let terms = vec![(partition, term, Some(seen_of([(0xa1, (0, 7))]))), (PartitionId(0), term, None)];
-    let results = vec![(key("a"), Ok(())), (key("b"), Err(failure()))];
+    let results = vec![(key("a"), Ok(RECEIPT)), (key("b"), Err(failure()))];
     vec![
         ("commit", Transact::Commit(commit_of(puts))),
         ("commit_again", Transact::Commit(again)),

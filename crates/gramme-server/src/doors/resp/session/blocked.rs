@@ -1,19 +1,45 @@
 //! A connection whose client is blocked, and CLIENT UNBLOCK, by which another client ends that.
 
 use super::Session;
+use crate::doors::resp::copies::AwaitedCopies;
+use crate::doors::resp::slow::Began;
 use crate::doors::resp::waiting::Waiting;
 use crate::doors::resp::{ShardHandle, pipeline, word};
+use crate::metrics::Op;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_wire::Outgoing;
 use gramme_wire::resp::Reply;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 use tokio::sync::{Notify, oneshot};
 
 /// The command for which a client waits. Its later commands wait too.
 pub(in crate::doors::resp) struct Blocked {
-    command: Box<Waiting>,
+    awaited: Awaited,
     unblocking: Arc<Unblocking>,
+}
+
+pub(in crate::doors::resp) enum Awaited {
+    Keys(Box<Waiting>),
+    Copies(Box<AwaitedCopies>),
+}
+
+impl Awaited {
+    async fn due(&self) {
+        match self {
+            Awaited::Keys(command) => command.due().await,
+            Awaited::Copies(command) => command.due().await,
+        }
+    }
+
+    /// Returns the reply as if the time were over.
+    fn timed_out(&self, shard: &ShardHandle) -> Reply {
+        match self {
+            Awaited::Keys(_) => Reply::NoArray,
+            Awaited::Copies(command) => command.reply(shard),
+        }
+    }
 }
 
 /// Where another client leaves its CLIENT UNBLOCK. It exists as long as the client is blocked.
@@ -36,18 +62,18 @@ impl Unblocking {
 }
 
 impl Session {
-    pub(in crate::doors::resp) fn block(&mut self, command: Box<Waiting>) {
+    pub(in crate::doors::resp) fn block(&mut self, awaited: Awaited) {
         let unblocking = Arc::<Unblocking>::default();
         self.listed.client().state().unblocking = Arc::downgrade(&unblocking);
-        self.waiting = Some(Blocked { command, unblocking });
+        self.waiting = Some(Blocked { awaited, unblocking });
     }
 
     /// Resolves when the command for which the client waits should run again.
     pub(in crate::doors::resp) async fn is_due(&self) {
-        let Some(Blocked { command, unblocking }) = &self.waiting else { return };
+        let Some(Blocked { awaited, unblocking }) = &self.waiting else { return };
         if unblocking.request().is_none() {
             tokio::select! {
-                () = command.due() => {}
+                () = awaited.due() => {}
                 () = unblocking.bell.notified() => {}
             }
         }
@@ -56,24 +82,33 @@ impl Session {
     /// Runs the command for which the client waits again. Answers if it has found something, if another client has unblocked it, or if
     /// the client has lost the permission meanwhile.
     pub(in crate::doors::resp) async fn try_again(&mut self, shard: &ShardHandle, out: &mut Outgoing) {
-        let Some(Blocked { mut command, unblocking }) = self.waiting.take() else { return };
-        let request = unblocking.request().take();
-        let outcome = match (request, self.permitted(&shard.service, &command.args)) {
-            (Some(Request { with_error, done }), _) => {
+        let Some(Blocked { mut awaited, unblocking }) = self.waiting.take() else { return };
+        let (request, started) = (unblocking.request().take(), Instant::now());
+        let answer = match (request, &mut awaited) {
+            (Some(Request { with_error, done }), awaited) => {
                 // The other client may have disconnected.
                 let _ = done.send(());
-                command.began.at = std::time::Instant::now();
-                Some((if with_error { Reply::Error(UNBLOCKED.into()) } else { Reply::NoArray }, Vec::new()))
+                Some(if with_error { Reply::Error(UNBLOCKED.into()) } else { awaited.timed_out(shard) })
             }
-            (None, Ok(_)) => command.again(shard).await,
-            (None, Err(refusal)) => Some((refusal, Vec::new())),
+            (None, Awaited::Keys(command)) => match self.permitted(&shard.service, &command.args) {
+                Ok(_) => command.again(shard).await.map(|(answer, deliveries)| {
+                    self.deliveries.extend(deliveries);
+                    answer
+                }),
+                Err(refusal) => Some(refusal),
+            },
+            (None, Awaited::Copies(command)) => command.again(shard).await,
         };
-        match outcome {
-            Some((answer, deliveries)) => {
-                self.deliveries.extend(deliveries);
-                pipeline::reply(shard, self, out, command.command.op(), &command.began, &answer);
+        match answer {
+            Some(answer) => {
+                // The time for which a client was blocked does not make its command slow.
+                let (op, began) = match awaited {
+                    Awaited::Keys(command) => (command.command.op(), Began::new(command.args, started)),
+                    Awaited::Copies(_) => (Op::Other, Began::new(Vec::new(), Instant::now())),
+                };
+                pipeline::reply(shard, self, out, op, &began, &answer);
             }
-            None => self.waiting = Some(Blocked { command, unblocking }),
+            None => self.waiting = Some(Blocked { awaited, unblocking }),
         }
     }
 }

@@ -2,13 +2,16 @@
 
 use super::{unknown_subcommand, wrong_number};
 use crate::doors::resp::word;
-use crate::service::Service;
+use crate::service::{Service, failure_of};
 use bytes::Bytes;
 use gramme_commands::glob::Pattern;
 use gramme_commands::numbers::integer;
+use gramme_core::gossip::level::GROUPS_FROM;
 use gramme_core::limits::{
-    DATABASES, PATTERN_BYTES_MAX, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
+    DATABASES, PATTERN_BYTES_MAX, REQUEST_MS, SLOW_COMMAND_MS, SLOW_COMMANDS_MAX, VALUE_BYTES_MAX,
 };
+use gramme_core::notifications::Flags;
+use gramme_node::request::{Request, Response};
 use gramme_wire::resp::Reply;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -59,6 +62,7 @@ fn parameters(service: &Service) -> Vec<(&'static str, String)> {
         ("maxmemory-policy", "noeviction".into()),
         ("timeout", "0".into()),
         ("replica-read-only", "no".into()),
+        (NOTIFICATIONS, service.cluster.channels.notifications().flags.to_string()),
         ("databases", DATABASES.to_string()),
         ("maxmemory", service.memory.budget.limits.limit_bytes.to_string()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
@@ -76,7 +80,7 @@ async fn set(service: &Service, pairs: &[Bytes]) -> Result<Reply, Reply> {
     if !pairs.len().is_multiple_of(2) {
         return Err(Reply::err("syntax error"));
     }
-    let (mut names, mut encodings) = (BTreeSet::new(), Vec::new());
+    let (mut names, mut encodings, mut flags) = (BTreeSet::new(), Vec::new(), None);
     for pair in pairs.chunks_exact(2) {
         let (name, value) = (word(&pair[0]), &pair[1]);
         let refuse = |why: &dyn Display| failed(&String::from_utf8_lossy(&pair[0]), why);
@@ -84,6 +88,10 @@ async fn set(service: &Service, pairs: &[Bytes]) -> Result<Reply, Reply> {
             _ if names.contains(&name) => return Err(refuse(&"duplicate parameter")),
             (_, Some(position)) => {
                 encodings.push((position, ENCODINGS[position].2.parse(value).map_err(|why| refuse(&why))?));
+            }
+            (NOTIFICATIONS, _) => {
+                let bad_letter = || refuse(&"Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
+                flags = Some(Flags::parse(value).ok_or_else(bad_letter)?);
             }
             ("maxmemory", _) => {
                 return Err(refuse(
@@ -94,10 +102,25 @@ async fn set(service: &Service, pairs: &[Bytes]) -> Result<Reply, Reply> {
         }
         names.insert(name);
     }
+    if let Some(flags) = flags {
+        set_notifications(service, flags).await?;
+    }
     encodings
         .into_iter()
         .for_each(|(position, value)| service.redis.encodings.0[position].store(value, Relaxed));
     Ok(Reply::Ok)
+}
+
+async fn set_notifications(service: &Service, flags: Flags) -> Result<(), Reply> {
+    // A new cluster may be about to raise its level.
+    if flags != Flags::default() {
+        service.reaches_level(GROUPS_FROM).await;
+    }
+    match service.ask(REQUEST_MS, Request::SetNotifications(flags)).await {
+        Response::Published => Ok(()),
+        Response::Declined(why) => Err(failed(NOTIFICATIONS, &why)),
+        other => Err(Reply::Failed(failure_of(other))),
+    }
 }
 
 fn failed(name: &str, why: &dyn Display) -> Reply {
@@ -135,6 +158,7 @@ impl Values {
     }
 }
 
+const NOTIFICATIONS: &str = "notify-keyspace-events";
 const COUNT: Values = Values::Between(0, i64::MAX);
 const UNITS: [(&str, i64); 8] = [
     ("", 1),

@@ -102,7 +102,7 @@ impl Session {
             _ => args[1..].to_vec(),
         };
         // No message of a channel may follow the confirmation that the client has left it.
-        let mut answers: Vec<Reply> = std::iter::from_fn(|| self.subscriptions.subscriber.next()).collect();
+        let mut answers: Vec<Reply> = std::iter::from_fn(|| self.next_message()).collect();
         if given.is_empty() {
             let told = self.subscriptions.told(subject);
             answers.push(Reply::Push(vec![Reply::Text(kind.clone()), Reply::Null, told]));
@@ -155,6 +155,10 @@ impl Session {
         &self.subscriptions.subscriber
     }
 
+    fn next_message(&self) -> Option<Reply> {
+        self.subscriptions.subscriber.next(self.who.as_ref()?)
+    }
+
     /// Moves messages that have come to the answers, as long as the client reads them. Returns `false` if too many waited,
     /// and the client must go.
     pub(in crate::doors::resp) fn take_messages(&self, out: &mut Outgoing) -> bool {
@@ -163,7 +167,7 @@ impl Session {
         }
         let subscriber = &self.subscriptions.subscriber;
         while out.remaining() < AHEAD_BYTES
-            && let Some(message) = subscriber.next()
+            && let Some(message) = self.next_message()
         {
             message.write(&mut Replies::new(self.version, out));
         }

@@ -1,0 +1,98 @@
+//! Collects the keyspace notifications of the commands that run on a draft. [`crate::events`] has the rules.
+
+use super::Draft;
+use crate::events::{Effect, Rule};
+use crate::{Current, Expiry};
+use gramme_core::Key;
+use gramme_core::collection::elements_of;
+use gramme_core::limits::ROUND_EVENTS_MAX;
+use gramme_core::notifications::{Event, Flags};
+use gramme_wire::resp::Reply;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct Events {
+    flags: Flags,
+    /// The wanted events so far, in order.
+    pub(super) list: Vec<(Key, Event)>,
+    /// For each key of the running command, its effect and the events that it has raised. Empty while no events are wanted.
+    running: Vec<(Effect, Vec<Event>)>,
+}
+
+impl Events {
+    pub(super) fn note_write(&mut self, at: usize) {
+        if let Some((effect, _)) = self.running.get_mut(at) {
+            effect.is_written = true;
+        }
+    }
+}
+
+impl Draft<'_> {
+    /// Collects the events that these flags ask for.
+    pub(crate) fn want_events(&mut self, flags: Flags) {
+        self.events.flags = flags;
+    }
+
+    /// Names an event of the running command that its rule cannot tell from the key.
+    pub(crate) fn raise(&mut self, at: usize, event: Event) {
+        if let Some((_, raised)) = self.events.running.get_mut(at) {
+            raised.push(event);
+        }
+    }
+
+    /// Runs a command, and notes its events.
+    pub(crate) fn with_events(&mut self, rule: Rule, run: impl FnOnce(&mut Self) -> Reply) -> Reply {
+        if !self.events.flags.is_on() {
+            return run(self);
+        }
+        let before = (0..self.len())
+            .map(|at| (Effect { before: self.size_before(at), ..Effect::default() }, Vec::new()));
+        let running = before.collect();
+        let outer = std::mem::replace(&mut self.events.running, running);
+        let reply = run(self);
+        let running = std::mem::replace(&mut self.events.running, outer);
+        let (keys, mut written) = (self.keys.clone(), BTreeSet::new());
+        for (at, (key, (mut effect, raised))) in keys.iter().zip(running).enumerate() {
+            let Some(key) = key else { continue };
+            let current = self.current(at);
+            (effect.after, effect.expires) = (size_of(current), matches!(current.expiry(), Expiry::At(_)));
+            let is_miss = rule.reads(at) && effect.before.is_none();
+            if effect.is_written && !written.insert(key) {
+                // The command names the key twice. MSET sets it twice, and LMOVE has both events already.
+                if matches!(rule, Rule::Lmove { .. }) {
+                    continue;
+                }
+                effect.before = effect.after;
+            }
+            let events =
+                is_miss.then_some(Event::Keymiss).into_iter().chain(rule.events(at, effect, &raised, &reply));
+            let Events { flags, list, .. } = &mut self.events;
+            let room = ROUND_EVENTS_MAX.saturating_sub(list.len());
+            list.extend(
+                events.filter(|event| flags.wants(*event)).take(room).map(|event| (key.clone(), event)),
+            );
+        }
+        reply
+    }
+
+    /// A command that overwrites a key has not read it, which only `new` needs.
+    fn size_before(&mut self, at: usize) -> Option<usize> {
+        let key = self.keys[at].as_ref()?;
+        let is_known = self.changes.contains_key(key) || self.found.contains_key(key);
+        if is_known || !self.events.flags.wants(Event::New) {
+            return size_of(self.current(at));
+        }
+        size_of(Current::new(self.source.load(key)?.as_ref(), self.now_ms))
+    }
+
+    /// Takes the events of all commands, by key.
+    pub(crate) fn take_events(&mut self) -> BTreeMap<Key, Vec<Event>> {
+        let mut by_key: BTreeMap<Key, Vec<Event>> = BTreeMap::new();
+        self.events.list.drain(..).for_each(|(key, event)| by_key.entry(key).or_default().push(event));
+        by_key
+    }
+}
+
+fn size_of(current: Current<'_>) -> Option<usize> {
+    current.sibling().map(|sibling| elements_of(sibling).map_or(0, |elements| elements.len()))
+}

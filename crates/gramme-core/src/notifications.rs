@@ -1,0 +1,193 @@
+//! Keyspace notifications: the cluster's setting `notify-keyspace-events`, and the messages that it asks for
+//! (`docs/notifications.md`).
+
+mod event;
+
+pub use event::Event;
+
+use crate::bucket::{BUCKETS_OF_DATABASES, Mode};
+use crate::codec::{BadBytes, Reader, Writer};
+use crate::gossip::{Entry, Name};
+use crate::{Key, NodeId, Record, Stamp};
+use alloc::format;
+use bytes::Bytes;
+use core::fmt;
+
+/// The letters of `notify-keyspace-events`, one bit each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Flags(u16);
+
+impl Flags {
+    /// Returns `None` for a letter that Redis does not know.
+    pub fn parse(text: &[u8]) -> Option<Flags> {
+        let bits = |&letter: &u8| if letter == b'A' { Some(ALL_CLASSES) } else { bit_of(letter) };
+        text.iter().try_fold(0, |all, letter| Some(all | bits(letter)?)).map(Flags)
+    }
+
+    /// Whether any message can be sent.
+    pub fn is_on(self) -> bool {
+        self.0 & CHANNELS != 0 && self.0 & !CHANNELS != 0
+    }
+
+    pub fn wants(self, event: Event) -> bool {
+        self.is_on() && self.has(event.class())
+    }
+
+    /// Returns the channels and messages for an event.
+    pub fn messages(self, key: &Key, event: Event) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let database = database_of(key).filter(|_| self.wants(event));
+        let keyspace = database.filter(|_| self.has(b'K')).map(|database| {
+            let channel = [format!("{KEYSPACE}{database}__:").as_bytes(), key.key()].concat();
+            (channel.into(), event.name().into())
+        });
+        let keyevent = database.filter(|_| self.has(b'E')).map(|database| {
+            (format!("{KEYEVENT}{database}__:{}", event.name()).into(), Bytes::copy_from_slice(key.key()))
+        });
+        keyspace.into_iter().chain(keyevent)
+    }
+
+    fn has(self, letter: u8) -> bool {
+        bit_of(letter).is_some_and(|bit| self.0 & bit != 0)
+    }
+}
+
+/// Writes the letters as CONFIG GET of Redis 7.2 does, which leaves out `n` beside `A`.
+impl fmt::Display for Flags {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let has_all = self.0 & ALL_CLASSES == ALL_CLASSES;
+        let (all, others) = if has_all { ("A", &b"KEm"[..]) } else { ("", &LETTERS[..]) };
+        f.write_str(all)?;
+        others
+            .iter()
+            .filter(|&&letter| self.has(letter))
+            .try_for_each(|&letter| write!(f, "{}", letter as char))
+    }
+}
+
+/// The setting of the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Notifications {
+    pub flags: Flags,
+    /// Since when `expired` is wanted, in milliseconds since 1970. Values that expired earlier stay on disk for a while, and must
+    /// not cause events now.
+    pub expired_since_ms: u64,
+}
+
+impl Notifications {
+    /// Returns the setting after a change at this time.
+    pub fn with_flags(self, flags: Flags, now_ms: u64) -> Notifications {
+        let was_wanted = self.flags.wants(Event::Expired);
+        Notifications { flags, expired_since_ms: if was_wanted { self.expired_since_ms } else { now_ms } }
+    }
+
+    /// Whether a write that replaces this record must send `expired`: the key's value has expired, and no tombstone says so yet.
+    pub fn owes_expired(self, record: &Record, mode: Mode, now_ms: u64) -> bool {
+        let times =
+            record.siblings().iter().filter_map(|sibling| sibling.expires_ms()).chain(record.expires_ms());
+        let mut recent = times.filter(|at| (self.expired_since_ms.max(1)..=now_ms).contains(at));
+        self.flags.wants(Event::Expired)
+            && recent.any(|at| record.shows_a_value(mode, at - 1))
+            && !record.shows_a_value(mode, now_ms)
+    }
+
+    /// Packs the setting into one word, which threads can share without a lock.
+    pub fn to_bits(self) -> u64 {
+        self.expired_since_ms << u16::BITS | u64::from(self.flags.0)
+    }
+
+    pub fn from_bits(bits: u64) -> Notifications {
+        Notifications { flags: Flags(bits as u16), expired_since_ms: bits >> u16::BITS }
+    }
+
+    /// Returns the gossip entry that carries the setting.
+    pub fn entry(self, stamp: Stamp, author: NodeId) -> (Name, Entry) {
+        let mut w = Writer::new();
+        w.u64(self.to_bits());
+        (Name::Notifications, Entry { stamp, tie: author.0, bytes: w.into_bytes() })
+    }
+
+    /// Reads [`Notifications::entry`] back. Skips what a newer release appends.
+    pub fn read(entry: &Entry) -> Result<Notifications, BadBytes> {
+        Reader::new(&entry.bytes).u64().map(Notifications::from_bits)
+    }
+}
+
+/// Returns the number of the Redis database that has this key.
+pub fn database_of(key: &Key) -> Option<usize> {
+    BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket())
+}
+
+/// Returns the bucket and the key that a message reveals, if it is a notification.
+pub fn revealed_key<'m>(channel: &'m [u8], message: &'m [u8]) -> Option<(&'static str, &'m [u8])> {
+    let keyspace = channel.strip_prefix(KEYSPACE.as_bytes());
+    let rest = keyspace.or_else(|| channel.strip_prefix(KEYEVENT.as_bytes()))?;
+    let (number, rest) = rest.split_at(rest.iter().take_while(|byte| byte.is_ascii_digit()).count());
+    let bucket = BUCKETS_OF_DATABASES.get(core::str::from_utf8(number).ok()?.parse::<usize>().ok()?)?;
+    let name = rest.strip_prefix(b"__:")?;
+    Some((bucket, if keyspace.is_some() { name } else { message }))
+}
+
+fn bit_of(letter: u8) -> Option<u16> {
+    LETTERS.iter().position(|&known| known == letter).map(|position| 1 << position)
+}
+
+/// In the order of their bits, which are stored.
+const LETTERS: [u8; 14] = *b"g$lshzxetdnKEm";
+/// What `A` stands for: `g` to `d`.
+const ALL_CLASSES: u16 = (1 << 10) - 1;
+/// `K` and `E`.
+const CHANNELS: u16 = 0b11 << 11;
+const KEYSPACE: &str = "__keyspace@";
+const KEYEVENT: &str = "__keyevent@";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::string::ToString;
+    use alloc::vec::Vec;
+
+    fn flags(text: &str) -> Flags {
+        Flags::parse(text.as_bytes()).expect("these letters exist")
+    }
+
+    #[test]
+    fn flags_read_back_as_in_redis() {
+        let pairs = [
+            ("", ""),
+            ("Egx", "gxE"),
+            ("KEAmn", "AKEm"),
+            ("mnEKdtexzhsl$", "$lshzxetdnKEm"),
+            ("g$lshzxetd", "A"),
+        ];
+        for (given, shown) in pairs {
+            assert_eq!(flags(given).to_string(), shown);
+        }
+        assert_eq!(Flags::parse(b"KQ"), None);
+    }
+
+    #[test]
+    fn a_message_needs_a_class_a_channel_and_a_database() {
+        let key = Key::new("redis-db-12", b"a__:b").expect("it is a key");
+        let messages = |text, key| flags(text).messages(key, Event::Hset).collect::<Vec<_>>();
+        let both = messages("KEh", &key);
+        assert_eq!(both[0], ("__keyspace@12__:a__:b".into(), "hset".into()));
+        assert_eq!(both[1], ("__keyevent@12__:hset".into(), "a__:b".into()));
+        for (channel, message) in &both {
+            assert_eq!(revealed_key(channel, message), Some(("redis-db-12", key.key())));
+        }
+        assert_eq!(revealed_key(b"news", b"a"), None);
+        assert_eq!(messages("EA", &key), both[1..]);
+        let other = Key::new("carts", b"a").expect("it is a key");
+        assert_eq!([messages("A", &key), messages("KEg", &key), messages("KEA", &other)], [[], [], []]);
+    }
+
+    #[test]
+    fn the_setting_keeps_its_bytes_and_the_time_since_when_expired_is_wanted() {
+        let setting =
+            Notifications::default().with_flags(flags("Ex"), 0x0102).with_flags(flags("Egx"), 0x0909);
+        let (_, entry) = setting.entry(Stamp(1), NodeId(2));
+        assert_eq!(entry.bytes[..], [0x41, 0x10, 2, 1, 0, 0, 0, 0]);
+        assert_eq!(Notifications::read(&entry), Ok(setting));
+        assert_eq!(setting.with_flags(flags(""), 5).with_flags(flags("Kx"), 7).expired_since_ms, 7);
+    }
+}

@@ -1,0 +1,47 @@
+//! Asks the homes of a partition whether they have a client's writes on disk, for WAIT.
+
+use crate::env::Mono;
+use crate::peers::{Answer, Step};
+use crate::shard::{Node, now_or_later};
+use gramme_core::seen::SeenRow;
+use gramme_core::{Incarnation, NodeId, PartitionId};
+use gramme_wire::transact::Receipt;
+use gramme_wire::{PeerReply, PeerRequest};
+use std::ops::RangeInclusive;
+
+/// Returns how many homes have the writes of a receipt, as soon as these are `wanted`. With `first` 0 it counts the homes that answer.
+pub(crate) async fn confirm(node: &Node, receipt: Receipt, wanted: u8, deadline: Mono) -> u8 {
+    let Receipt { partition, incarnation, first, last, .. } = receipt;
+    let homes = node.live().homes(partition);
+    let others: Vec<NodeId> =
+        homes.iter().copied().filter(|&home| home != node.id() && node.reaches(home)).collect();
+    let request = PeerRequest::Confirm { incarnation, first, last };
+    let mut gather = node.0.routes.fan_out(&others, partition, request, deadline);
+    let own = gather.ask_here(node.id());
+    now_or_later(node, "confirm", async move |node| {
+        own(confirm_here(&node, partition, incarnation, first..=last).await)
+    });
+    let mut count = 0;
+    while count < wanted
+        && let Step::Answer(_, answer) = gather.next(deadline).await
+    {
+        count += u8::from(matches!(answer, Answer::Said(PeerReply::Confirmed { is_durable: true })));
+    }
+    // During a ring change a partition has more homes, some of which will drop it.
+    count.min(node.layout().n() as u8)
+}
+
+/// Answers whether this node is a home that has these writes, once they are on its disk.
+pub(crate) async fn confirm_here(
+    node: &Node,
+    partition: PartitionId,
+    incarnation: Incarnation,
+    writes: RangeInclusive<u64>,
+) -> PeerReply {
+    let (first, last) = writes.into_inner();
+    let has_all = node.home(partition).is_some_and(|home| {
+        let covers = |row: &SeenRow| row.runs().iter().any(|&(low, high)| low <= first && last <= high);
+        first == 0 || home.seen().row(incarnation).is_some_and(covers)
+    });
+    PeerReply::Confirmed { is_durable: has_all && node.0.store.wait_all().await.is_ok() }
+}

@@ -1,0 +1,125 @@
+//! Keyspace notifications about the writes that a replica coordinates (`docs/notifications.md`).
+//!
+//! A write takes its place in its key's line when it is stored. Its events leave when it has ended, and all before it have.
+
+use crate::env::Env;
+use crate::replica::Replica;
+use gramme_core::bucket::Mode;
+use gramme_core::collection::{Edits, Kind, To};
+use gramme_core::notifications::{Event, database_of};
+use gramme_core::{Key, Record};
+use gramme_wire::{Op, Put};
+use std::cell::RefCell;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+#[derive(Default)]
+pub(super) struct Lines(RefCell<BTreeMap<Key, Line>>);
+
+#[derive(Default)]
+struct Line {
+    /// How many writes have left the line.
+    sent: usize,
+    /// The events of the others, in order; `None` while a write is under way.
+    waiting: VecDeque<Option<Vec<Event>>>,
+}
+
+/// The events of a write that is under way. Dropping this sends them: a write that is stored here takes effect, also if its client
+/// has gone or too few nodes have answered.
+pub(crate) struct Announcement {
+    env: Env,
+    lines: Rc<Lines>,
+    key: Key,
+    place: usize,
+    events: Vec<Event>,
+}
+
+impl Announcement {
+    /// Sends nothing, because the write could not be stored.
+    pub(crate) fn cancel(&mut self) {
+        self.events.clear();
+    }
+}
+
+impl Drop for Announcement {
+    fn drop(&mut self) {
+        let (mut lines, flags) = (self.lines.0.borrow_mut(), self.env.notifications().flags);
+        let Entry::Occupied(mut entry) = lines.entry(self.key.clone()) else { return };
+        let line = entry.get_mut();
+        line.waiting[self.place - line.sent] = Some(std::mem::take(&mut self.events));
+        while let Some(events) = line.waiting.front_mut().and_then(Option::take) {
+            line.waiting.pop_front();
+            line.sent += 1;
+            let messages = events.into_iter().flat_map(|event| flags.messages(&self.key, event));
+            messages.for_each(|(channel, message)| self.env.publish(&channel, &message));
+        }
+        if line.waiting.is_empty() {
+            entry.remove();
+        }
+    }
+}
+
+impl Replica {
+    /// Returns the wanted events of a put that turns one record into the other.
+    pub(super) fn events_of(
+        &self,
+        put: &Put,
+        [before, after]: [&Record; 2],
+        mode: Mode,
+        now_ms: u64,
+    ) -> Vec<Event> {
+        let setting = self.env.notifications();
+        if !setting.flags.is_on() || database_of(&put.key).is_none() {
+            return Vec::new();
+        }
+        let mut events = Vec::from_iter(setting.owes_expired(before, mode, now_ms).then_some(Event::Expired));
+        match &put.events {
+            Some(given) => events.extend(given),
+            None => {
+                let [was_there, is_there] = [before, after].map(|record| record.shows_a_value(mode, now_ms));
+                events.extend((is_there && !was_there).then_some(Event::New));
+                events.extend(events_of_operation(put).into_iter().flatten());
+                events.extend((was_there && !is_there).then_some(Event::Del));
+            }
+        }
+        events.retain(|event| setting.flags.wants(*event));
+        events
+    }
+
+    /// Lines up the events of a write that has just been stored.
+    pub(super) fn announce(&self, key: &Key, events: Vec<Event>) -> Option<Box<Announcement>> {
+        if events.is_empty() {
+            return None;
+        }
+        let mut lines = self.lines.0.borrow_mut();
+        let line = lines.entry(key.clone()).or_default();
+        let place = line.sent + line.waiting.len();
+        line.waiting.push_back(None);
+        let (env, lines, key) = (self.env.clone(), self.lines.clone(), key.clone());
+        Some(Box::new(Announcement { env, lines, key, place, events }))
+    }
+}
+
+/// Returns the events of the Redis command that does the same as a put.
+fn events_of_operation(put: &Put) -> [Option<Event>; 2] {
+    let expires = put.ttl_ms.is_some_and(|ms| ms > 0);
+    match &put.op {
+        Op::Set(_) => [Some(Event::Set), expires.then_some(Event::Expire)],
+        Op::SetTtl { .. } => [Some(if expires { Event::Expire } else { Event::Persist }), None],
+        Op::AddRegisters(_) => [Some(Event::Pfadd), None],
+        Op::Add { .. } => [Some(Event::Incrby), None],
+        Op::Edit { edits: Edits { kind, list, .. }, .. } => {
+            let (added, removed) = match kind {
+                Kind::Hash => (Event::Hset, Event::Hdel),
+                Kind::Set => (Event::Sadd, Event::Srem),
+                Kind::Sorted => (Event::Zadd, Event::Zrem),
+                Kind::List => (Event::Rpush, Event::Lrem),
+                Kind::Stream => (Event::Xadd, Event::Xdel),
+            };
+            let has = |is_gone: bool| list.iter().any(|edit| (edit.to == To::Gone) == is_gone);
+            [has(false).then_some(added), has(true).then_some(removed)]
+        }
+        Op::Delete { .. } | Op::Expire { .. } => [None, None],
+    }
+}

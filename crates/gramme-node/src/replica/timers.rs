@@ -1,0 +1,173 @@
+//! The keys of a partition that expire soon, for the event `expired`. Only the primary has timers, and only while that event is wanted.
+//!
+//! The [list on disk](super::due) has an entry for each value that expires. The primary reads it a few seconds ahead. But an entry
+//! does not move when its value is extended, until [`crate::heal::reclaim`] gets to it, up to a minute later. So a key whose entry is
+//! too early gets a timer as soon as it is within that time of its expiry.
+
+use crate::replica::Replica;
+use crate::store::Pages;
+use crate::store::rows::{self, KIND_DUE};
+use bytes::Bytes;
+use gramme_core::Key;
+use gramme_core::limits::{RECLAIM_AGAIN_MS, RECLAIM_SLICE_BYTES};
+use gramme_core::notifications::database_of;
+use gramme_storage::EngineError;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct Timers {
+    by_key: BTreeMap<Key, u64>,
+    by_time: BTreeSet<(u64, Key)>,
+    capacity: usize,
+    /// The entries of values that expire up to this time have been read; 0 if the list must be read anew.
+    read_until_ms: u64,
+    /// The earliest time for which there was no room.
+    dropped_ms: Option<u64>,
+}
+
+impl Timers {
+    /// A key keeps its earliest timer. If there are too many, the latest one goes.
+    fn set(&mut self, key: Key, at_ms: u64) {
+        match self.by_key.get(&key) {
+            Some(&earlier) if earlier <= at_ms => return,
+            Some(&later) => _ = self.by_time.remove(&(later, key.clone())),
+            None => {}
+        }
+        self.by_key.insert(key.clone(), at_ms);
+        self.by_time.insert((at_ms, key));
+        if self.by_time.len() > self.capacity
+            && let Some((latest_ms, key)) = self.by_time.pop_last()
+        {
+            self.by_key.remove(&key);
+            self.dropped_ms = Some(self.dropped_ms.map_or(latest_ms, |dropped_ms| dropped_ms.min(latest_ms)));
+        }
+    }
+
+    fn pop_due(&mut self, now_ms: u64) -> Option<Key> {
+        self.by_time.first().filter(|(at_ms, _)| *at_ms <= now_ms)?;
+        let (_, key) = self.by_time.pop_first()?;
+        self.by_key.remove(&key);
+        Some(key)
+    }
+
+    /// Returns the times of expiry whose entries should be read now, and counts them as read.
+    fn next_to_read(&mut self, now_ms: u64) -> Option<(u64, u64)> {
+        let has_room = self.by_time.len() <= self.capacity / 2;
+        if self.dropped_ms.take_if(|at_ms| has_room && *at_ms <= now_ms + AHEAD_MS).is_some() {
+            self.read_until_ms = 0;
+        }
+        let until_ms = now_ms + AHEAD_MS;
+        (self.read_until_ms < until_ms - AHEAD_MS / 2)
+            .then(|| (std::mem::replace(&mut self.read_until_ms, until_ms), until_ms))
+    }
+}
+
+impl Replica {
+    /// Keeps up to so many timers from now on; with `None` it keeps none.
+    pub(crate) fn keep_timers(&self, capacity: Option<usize>) {
+        let mut timers = self.timers.borrow_mut();
+        if timers.is_some() != capacity.is_some() {
+            *timers = capacity.map(|capacity| Box::new(Timers { capacity, ..Timers::default() }));
+        }
+    }
+
+    /// Sets a timer, unless the list on disk will do so in time.
+    pub(crate) fn set_timer(&self, key: &Key, at_ms: u64) {
+        if let Some(timers) = &mut *self.timers.borrow_mut()
+            && at_ms <= self.env.time_ms() + self.entry_lag_ms()
+            && database_of(key).is_some()
+        {
+            timers.set(key.detached(), at_ms);
+        }
+    }
+
+    /// Called for each change of a row. `has_entry` says whether the list gets an entry for its new time of expiry.
+    pub(super) fn watch_expiry(
+        &self,
+        row: &Bytes,
+        expires_ms: impl FnOnce() -> Option<u64>,
+        has_entry: bool,
+    ) {
+        let Some(read_until_ms) = self.timers.borrow().as_ref().map(|timers| timers.read_until_ms) else {
+            return;
+        };
+        if let Some(at_ms) = expires_ms().filter(|&at_ms| !has_entry || at_ms <= read_until_ms)
+            && let Ok(key) = Key::from_joined(rows::rest(row))
+        {
+            self.set_timer(&key, at_ms);
+        }
+    }
+
+    /// Takes the next key whose timer has run out.
+    pub(crate) fn pop_timer(&self, now_ms: u64) -> Option<Key> {
+        self.timers.borrow_mut().as_mut()?.pop_due(now_ms)
+    }
+
+    /// Sets the timers of the next seconds from the list on disk, if they are not set yet.
+    pub(crate) async fn load_timers(&self) {
+        let now_ms = self.env.time_ms();
+        let next = self.timers.borrow_mut().as_mut().and_then(|timers| timers.next_to_read(now_ms));
+        let Some((from_ms, until_ms)) = next else { return };
+        let from_s = match from_ms {
+            0 => Some((now_ms.saturating_sub(self.entry_lag_ms()) / 1000) as u32),
+            _ => self.due.look_s_at(from_ms),
+        };
+        let Some((from_s, until_s)) = from_s.zip(self.due.look_s_at(until_ms)) else { return };
+        if self.read_entries(from_s, until_s).await.is_err()
+            && let Some(timers) = &mut *self.timers.borrow_mut()
+        {
+            timers.read_until_ms = from_ms;
+        }
+    }
+
+    async fn read_entries(&self, from_s: u32, until_s: u32) -> Result<(), EngineError> {
+        self.store.wait_all().await?;
+        let entries =
+            Pages::of(rows::row(self.partition.0, KIND_DUE, &[]), 256, RECLAIM_SLICE_BYTES as usize);
+        let mut pages = entries.after(Some(rows::due_row(self.partition, from_s, &[])));
+        while let Some(page) = pages.next(|scan| self.store.scan(scan)).await? {
+            for (at_s, key) in page.rows.iter().filter_map(|(entry, _)| rows::due_of(entry)) {
+                if at_s > until_s {
+                    return Ok(());
+                }
+                // A damaged row gets its timer when it is mended.
+                if database_of(&key).is_some()
+                    && let Ok(stored) = self.store.latest(&self.row(&key)).await
+                    && let Some(at_ms) = stored.record().expires_ms()
+                {
+                    self.set_timer(&key, at_ms);
+                }
+            }
+            self.env.yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// How long it may take until an entry that is too early is moved.
+    fn entry_lag_ms(&self) -> u64 {
+        self.due.expiry_after_ms.max(RECLAIM_AGAIN_MS) + 3 * AHEAD_MS
+    }
+}
+
+/// How far ahead the list is read.
+const AHEAD_MS: u64 = 4000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timers_without_room_are_read_again_once_the_earlier_ones_have_run_out() {
+        let key = |name: &str| Key::new("default", name.as_bytes()).expect("it is a key");
+        let mut timers = Timers { capacity: 2, ..Timers::default() };
+        assert_eq!(timers.next_to_read(1000), Some((0, 5000)));
+        for (name, at_ms) in [("a", 1300), ("b", 1400), ("c", 1200), ("a", 1100), ("c", 1500)] {
+            timers.set(key(name), at_ms);
+        }
+        assert_eq!((timers.pop_due(1099), timers.next_to_read(1099)), (None, None));
+        let due: Vec<Key> = std::iter::from_fn(|| timers.pop_due(2000)).collect();
+        assert_eq!(due, [key("a"), key("c")]);
+        assert_eq!(timers.next_to_read(2000), Some((0, 6000)), "b was dropped");
+        assert_eq!(timers.next_to_read(4500), Some((6000, 8500)));
+    }
+}

@@ -1,0 +1,13 @@
+//! What a shard is doing for the event `expired` ([`crate::transact`], `expire`).
+
+use std::cell::Cell;
+
+#[derive(Default)]
+pub(crate) struct Expiring {
+    /// Whether the event was wanted at the last look.
+    pub(crate) is_wanted: Cell<bool>,
+    /// Whether a task reads timers from the disk.
+    pub(crate) is_loading: Cell<bool>,
+    /// Whether a task replaces expired values.
+    pub(crate) is_burying: Cell<bool>,
+}

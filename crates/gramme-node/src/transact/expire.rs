@@ -1,0 +1,105 @@
+//! Sends the event `expired` without anybody touching the key (`docs/notifications.md#expired`).
+//!
+//! When a timer runs out, the primary locks the key, reads a majority of its homes, and replaces the value with a tombstone if it has
+//! not been extended. The tombstone is what keeps other nodes, and later writes, from sending the event again.
+
+use super::takeover::{self, Standing};
+use crate::coordinate::{self, within};
+use crate::replica::Replica;
+use crate::shard::Node;
+use futures_util::future::join_all;
+use gramme_core::Key;
+use gramme_core::limits::{EXPIRING_TOGETHER_MAX, EXPIRY_TIMERS_MAX, REQUEST_MS};
+use gramme_core::notifications::Event;
+use gramme_wire::transact::Insist;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Called ten times a second.
+pub(crate) fn watch_expiry(node: &Node) {
+    let state = &node.0.expiring;
+    let is_wanted = node.0.env.notifications().flags.wants(Event::Expired);
+    if !state.is_wanted.replace(is_wanted) && !is_wanted {
+        return;
+    }
+    let capacity = EXPIRY_TIMERS_MAX / node.layout().partitions();
+    for (partition, home) in node.homes() {
+        let is_first = node.first_in_reach(partition, &[]) == Some(node.id()) || node.is_primary(partition);
+        home.keep_timers((is_wanted && is_first).then_some(capacity));
+    }
+    if !state.is_loading.replace(true) {
+        node.spawn("load timers", async |node| {
+            join_all(node.homes().iter().map(|(_, home)| home.load_timers())).await;
+            node.0.expiring.is_loading.set(false);
+        });
+    }
+    if !state.is_burying.replace(true) {
+        node.spawn("expire", async |node| {
+            expire_due(&node).await;
+            node.0.expiring.is_burying.set(false);
+        });
+    }
+}
+
+async fn expire_due(node: &Node) {
+    loop {
+        // This is 0 while the node is not sure of the time: a wrong clock must not delete values.
+        let (now_ms, homes) = (node.0.env.past_ms(0), node.homes());
+        let mut due: Vec<(&Rc<Replica>, Key)> = Vec::new();
+        // Partitions take turns, so that none waits for the backlog of another.
+        while due.len() < EXPIRING_TOGETHER_MAX {
+            let before = due.len();
+            due.extend(homes.iter().filter_map(|(_, home)| Some((home, home.pop_timer(now_ms)?))));
+            if due.len() == before {
+                break;
+            }
+        }
+        if due.is_empty() {
+            return;
+        }
+        let expire_or_retry = async |(home, key): (&Rc<Replica>, Key)| {
+            if expire(node, home, &key, now_ms).await.is_none() {
+                home.set_timer(&key, node.0.env.time_ms() + RETRY_MS);
+            }
+        };
+        join_all(due.into_iter().map(expire_or_retry)).await;
+        node.0.env.yield_now().await;
+    }
+}
+
+/// Returns `None` if the key must be looked at again.
+async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<()> {
+    let (env, partition, settings) = (&node.0.env, home.partition(), node.settings(key.bucket()));
+    let own = node.0.store.latest(&home.row(key)).await.ok()?;
+    if !env.notifications().owes_expired(own.record(), settings.mode, now_ms) {
+        let times = own.record().siblings().iter().filter_map(|sibling| sibling.expires_ms());
+        let next_ms = times.chain(own.record().expires_ms()).filter(|&at_ms| at_ms > now_ms).min();
+        next_ms.into_iter().for_each(|at_ms| home.set_timer(key, at_ms));
+        return Some(());
+    }
+    if takeover::standing(node, partition, Insist::No, true, node.is_fit()) != Standing::Primary {
+        return None;
+    }
+    coordinate::can_reach_w(node, partition, settings.w).ok()?;
+    let _counted = node.under_way();
+    let lock =
+        within(node, env.now() + LOCK_WAIT, node.lock_locally(partition, key, node.next_stamp())).await?;
+    let (n, deadline) = (node.layout().n(), env.now() + Duration::from_millis(REQUEST_MS));
+    let in_reach = 1 + node.peers().filter(|&peer| node.reaches(peer)).count();
+    let need = settings.r.resolve(n).unwrap_or(n).max(in_reach.min(n / 2 + 1));
+    let (record, _) = coordinate::read_into_own_copy(node, partition, key, need, deadline).await.ok()?;
+    // If another home knew of an extension, merging it has set the next timer.
+    if env.notifications().owes_expired(&record, settings.mode, now_ms) {
+        let burial = coordinate::bury_as_primary(node, key, now_ms, deadline).await.ok()?;
+        drop(lock);
+        if let Some(burial) = burial {
+            // A tombstone that too few nodes have confirmed reaches the others later.
+            _ = burial.finish().await;
+        }
+    }
+    Some(())
+}
+
+/// A key that a slow script has locked must not hold up the others.
+const LOCK_WAIT: Duration = Duration::from_millis(100);
+const RETRY_MS: u64 = 100;

@@ -1,0 +1,93 @@
+//! The acknowledged writes of one connection, with how many nodes have confirmed them, for WAIT.
+
+use gramme_core::limits::RECEIPTS_MAX;
+use gramme_core::{Incarnation, PartitionId};
+use gramme_wire::transact::Receipt;
+
+#[derive(Default)]
+pub(crate) struct Receipts {
+    /// One for each partition and incarnation, in order.
+    list: Vec<Receipt>,
+    /// The fewest copies of the writes about which no home can be asked.
+    unnamed: Option<Receipt>,
+    /// How many homes have answered a connection that has written nothing. Redis counts its connected replicas then.
+    homes: u8,
+}
+
+impl Receipts {
+    pub(crate) fn add(&mut self, receipt: Receipt) {
+        if receipt.first > 0 && (self.list.len() < RECEIPTS_MAX || self.position(receipt).is_some()) {
+            return receipt.add_to(&mut self.list);
+        }
+        let unnamed = self.unnamed.get_or_insert(receipt);
+        (unnamed.copies, unnamed.durable) =
+            (unnamed.copies.min(receipt.copies), unnamed.durable.min(receipt.durable));
+    }
+
+    /// Returns a receipt that every home confirms, if nothing was written. Forgets how many did so last time.
+    pub(crate) fn blank_if_unwritten(&mut self) -> Option<Receipt> {
+        self.homes = 0;
+        (self.list.is_empty() && self.unnamed.is_none()).then(|| self.blank())
+    }
+
+    /// Returns the smallest count among all writes.
+    pub(crate) fn fewest(&self, count: impl Fn(&Receipt) -> u8) -> u8 {
+        self.list.iter().chain(&self.unnamed).map(&count).min().unwrap_or_else(|| count(&self.blank()))
+    }
+
+    /// Returns the receipts that homes can confirm.
+    pub(crate) fn to_confirm(&self) -> Vec<Receipt> {
+        if self.list.is_empty() && self.unnamed.is_none() { vec![self.blank()] } else { self.list.clone() }
+    }
+
+    /// Notes that so many homes have the writes of a receipt on disk.
+    pub(super) fn confirmed(&mut self, receipt: Receipt, homes: u8) {
+        match self.position(receipt) {
+            Some(position) => {
+                let known = &mut self.list[position];
+                (known.copies, known.durable) = (known.copies.max(homes), known.durable.max(homes));
+            }
+            None => self.homes = homes,
+        }
+    }
+
+    fn position(&self, receipt: Receipt) -> Option<usize> {
+        self.list.binary_search_by_key(&receipt.source(), Receipt::source).ok()
+    }
+
+    fn blank(&self) -> Receipt {
+        let (partition, incarnation) = (PartitionId(0), Incarnation::default());
+        Receipt { partition, incarnation, first: 0, last: 0, copies: self.homes, durable: self.homes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_write_with_the_fewest_copies_decides() {
+        let mut receipts = Receipts::default();
+        let write = |partition, number, copies| Receipt {
+            partition: PartitionId(partition),
+            incarnation: Incarnation(7),
+            first: number,
+            last: number,
+            copies,
+            durable: 0,
+        };
+        [write(2, 5, 3), write(1, 9, 3), write(2, 8, 2)]
+            .into_iter()
+            .for_each(|receipt| receipts.add(receipt));
+        let both = Receipt { first: 5, ..write(2, 8, 2) };
+        assert_eq!(receipts.to_confirm(), [write(1, 9, 3), both]);
+        receipts.confirmed(both, 3);
+        assert_eq!(
+            (receipts.fewest(|receipt| receipt.copies), receipts.fewest(|receipt| receipt.durable)),
+            (3, 0)
+        );
+        receipts.add(write(2, 0, 2));
+        receipts.confirmed(both, 3);
+        assert_eq!(receipts.fewest(|receipt| receipt.copies), 2, "no home can confirm a write without a dot");
+    }
+}
