@@ -5,6 +5,8 @@ mod budget;
 mod change;
 mod events;
 mod members;
+mod patch;
+mod registers;
 mod undo;
 mod values;
 

@@ -1,8 +1,5 @@
 //! What commands have made of one key.
 
-mod patch;
-mod registers;
-
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Edits, To};
 use gramme_core::record::{Content, Sibling};

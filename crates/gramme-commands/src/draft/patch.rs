@@ -1,6 +1,6 @@
 //! Changes a few bytes of a string. A transaction or a script that does so many times copies the string only once.
 
-use crate::Draft;
+use super::Draft;
 use bytes::{Bytes, BytesMut};
 use gramme_core::record::Content;
 

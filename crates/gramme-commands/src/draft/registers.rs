@@ -1,6 +1,6 @@
 //! Changes a HyperLogLog so that it merges with what the other side of a network partition adds.
 
-use crate::{Draft, Over};
+use super::{Draft, Over};
 use bytes::Bytes;
 use gramme_core::record::Content;
 
