@@ -120,7 +120,7 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 }
 
 /// Every scenario, in order of id.
-pub const ALL: [Scenario; 51] = [
+pub const ALL: [Scenario; 52] = [
     scenario("D1", "halves, a lonely node, a bridge, one-way cuts, one after the other", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
@@ -425,6 +425,7 @@ pub const ALL: [Scenario; 51] = [
     redis::KILL,
     redis::POWER,
     redis::SPLIT,
+    redis::VISITORS,
     redis::FAULTS,
 ];
 

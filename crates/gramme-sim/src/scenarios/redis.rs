@@ -178,6 +178,19 @@ pub(super) const SPLIT: Scenario = Scenario {
     })
 };
 
+pub(super) const VISITORS: Scenario = Scenario {
+    set: |knobs, rng| {
+        (SPLIT.set)(knobs, rng);
+        (knobs.r, knobs.w) = (1, 1);
+        redis(knobs).set_mixes(&[Mix::Visitors]);
+    },
+    ..scenario("redis-visitors", "both sides of a network partition add to the same HyperLogLogs", |s| {
+        let (host, at) = (s.host(), within_burst(s));
+        let span = at..at + s.rng.between(900, 1_400);
+        s.cut_off(span, &[host], false);
+    })
+};
+
 pub(super) const FAULTS: Scenario = Scenario {
     set: |knobs, rng| {
         *knobs = Knobs::draw(rng.draw());
