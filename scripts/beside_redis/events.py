@@ -11,6 +11,7 @@ from .servers import Client, packed
 
 PREFIX = b"__keyspace@"
 ROUND = 200  # commands, until both begin again without keys
+MORE_MISSES = ("SORT", "XACK", "XCLAIM", "XAUTOCLAIM", "XREADGROUP", "BITFIELD", "PFMERGE")
 
 Events = dict[bytes, list[str]]
 
@@ -56,8 +57,12 @@ def compare_events(ports: tuple[int, int], lines: dict[str, Any], count: int, di
             continue
         expected, found = (take_events(subscriber) for subscriber in subscribers)
         names = [name for events in (expected, found) for names in events.values() for name in names]
-        # Redis stops looking at the first error, and also misses the keys of SORT's patterns.
-        with_misses = not (asked.within or isinstance(one, Error) or asked.name.startswith("SORT"))
+        # Redis stops looking at the first error, and some of its writes look for keys as reads do.
+        with_misses = not (asked.within or isinstance(one, Error) or asked.name.startswith(MORE_MISSES))
+        # Gramme also sends setbit if the bits had these values already.
+        if any(inner.name in ("SETBIT", "BITFIELD") for inner in asked.within or [asked]) and expected != found:
+            expected, found = ({key: [name for name in names if name != "setbit"] for key, names in events.items()}
+                               for events in (expected, found))
         # The servers may hold different values from here on, or notice an expiry at different times.
         if not alike(asked, one, other) or is_rounded(asked, one, other) or "expired" in names:
             left = 0

@@ -182,6 +182,8 @@ impl Rule {
         }
         let own: &[Event] = match (self, position) {
             (Rule::Silent | Rule::Reads, _) => &[],
+            // It also writes registers that are there already.
+            (Rule::Writes(Pfadd), _) if *reply == Reply::Integer(0) => &[],
             (Rule::Writes(event) | Rule::ReadsAndWrites(event) | Rule::Touches(event), _) => &[event],
             (Rule::Set { .. }, _) if after.is_none() => {
                 return before.is_none().then_some(New).into_iter().chain([Set, Expire, Expired]).collect();
