@@ -11,6 +11,8 @@ pub(super) enum Collection {
     Set,
     SortedSet,
     Hash,
+    /// The jobs that the group of a stream has yet to finish.
+    Stream,
     HyperLogLog,
 }
 
@@ -109,6 +111,10 @@ fn of_script<'a>(call: &Call<'a>, reply: &'a Reply) -> Vec<(String, Change<'a>)>
         (Script::ReadThenSet, [_, target], [value, _]) => vec![(target.clone(), Change::Store(value))],
         (Script::AddToAll, keys, [member]) => {
             keys.iter().map(|key| (key.clone(), Change::Insert(Collection::Set, member))).collect()
+        }
+        (Script::Produce, [key], [job]) => vec![(key.clone(), Change::Insert(Collection::Stream, job))],
+        (Script::Finish, [key], _) if *reply != Reply::Nil => {
+            vec![(key.clone(), Change::Remove(reply.texts().first().copied()))]
         }
         (Script::Announce, [key], _) => vec![(key.clone(), Change::Add(1))],
         (Script::RenameFrom, [to], [from]) => {

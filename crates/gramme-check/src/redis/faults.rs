@@ -11,6 +11,7 @@
 
 use super::effects::{Change, Collection, Effect, effects};
 use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, by_group};
+use super::scripts::Script;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// If a counter can have more values than this, only its bounds are checked.
@@ -30,6 +31,10 @@ pub fn final_reads(history: &[Operation]) -> Vec<Request> {
             Change::Insert(Collection::Set, _) => ("SMEMBERS", &[]),
             Change::Insert(Collection::Hash, _) => ("HKEYS", &[]),
             Change::Insert(Collection::HyperLogLog, _) => ("PFCOUNT", &[]),
+            Change::Insert(Collection::Stream, _) => {
+                reads.insert(effect.key.clone(), Request::Command(Script::Drain.eval(&[&effect.key], &[])));
+                continue;
+            }
             Change::Remove(_) | Change::Clear | Change::ClearByPrefix => continue,
         };
         let words = [name, &effect.key].iter().chain(range).map(|word| (*word).to_owned()).collect();
@@ -64,7 +69,10 @@ fn check(history: &[Operation], finals: &[Operation], excuses: Excuses) -> Verdi
         let final_values: BTreeMap<&str, &Reply> =
             (finals.iter().flat_map(|read| read.commands_with_replies()))
                 .filter(|(_, reply)| !reply.is_failure())
-                .filter_map(|(words, reply)| Some((words.get(1)?.as_str(), reply)))
+                .filter_map(|(words, reply)| {
+                    let key = Script::called_by(words).map_or(words.get(1), |call| call.keys.first());
+                    Some((key?.as_str(), reply))
+                })
                 .collect();
         let mut by_key: BTreeMap<&str, Vec<&Effect<'_>>> = BTreeMap::new();
         for effect in &effects {

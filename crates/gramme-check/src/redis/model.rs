@@ -237,7 +237,32 @@ impl Execution {
             }
             (Script::Announce, [key], [_, _]) => self.add(key, 1),
             (Script::RenameFrom, [to], [from]) => self.call(&["RENAME", from, to]),
+            (Script::Produce | Script::Consume | Script::Finish | Script::Drain, [key], _) => {
+                self.stream_script(call, key)
+            }
             _ => unknown(&[call.script.name()]),
+        }
+    }
+
+    /// A stream is the list of its jobs, and its members are those that are pending.
+    fn stream_script(&mut self, call: &Call<'_>, key: &str) -> Reply {
+        let entry = self.entry(key).cloned().unwrap_or_default();
+        let pending = entry.members.len();
+        match (call.script, call.args) {
+            (Script::Produce, [job]) => self.call(&["RPUSH", key, job]),
+            (Script::Consume, _) if pending < entry.list.len() => {
+                self.call(&["SADD", key, &entry.list[pending]]);
+                bulk(entry.list.get(pending))
+            }
+            (Script::Finish, _) if pending > 0 => {
+                self.call(&["SREM", key, &entry.list[0]]);
+                self.call(&["LPOP", key])
+            }
+            (Script::Drain, _) => {
+                entry.list.iter().for_each(|job| _ = self.call(&["SADD", key, job]));
+                self.call(&["LRANGE", key, "0", "-1"])
+            }
+            _ => Reply::Nil,
         }
     }
 

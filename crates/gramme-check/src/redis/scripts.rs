@@ -30,6 +30,14 @@ pub enum Script {
     Announce,
     /// Renames the undeclared key `ARGV[1]` to its key, which fails if that one is absent.
     RenameFrom,
+    /// Adds the job `ARGV[1]` to a stream with a group, and returns its length. No script returns ids, which are random.
+    Produce,
+    /// Returns the next job of the group, which is then pending for the consumer `ARGV[1]`.
+    Consume,
+    /// Claims the oldest pending job, acknowledges and deletes it, and returns it.
+    Finish,
+    /// Reads all new jobs, and returns all that are pending then.
+    Drain,
 }
 
 /// An EVAL, taken apart.
@@ -40,7 +48,7 @@ pub(super) struct Call<'a> {
 }
 
 impl Script {
-    const ALL: [Script; 10] = [
+    const ALL: [Script; 14] = [
         Script::Transfer,
         Script::Audit,
         Script::Unlock,
@@ -51,6 +59,10 @@ impl Script {
         Script::AddToAll,
         Script::Announce,
         Script::RenameFrom,
+        Script::Produce,
+        Script::Consume,
+        Script::Finish,
+        Script::Drain,
     ];
 
     pub fn name(self) -> &'static str {
@@ -65,6 +77,10 @@ impl Script {
             Script::AddToAll => "add-to-all",
             Script::Announce => "announce",
             Script::RenameFrom => "rename-from",
+            Script::Produce => "produce",
+            Script::Consume => "consume",
+            Script::Finish => "finish",
+            Script::Drain => "drain",
         }
     }
 
@@ -120,6 +136,28 @@ impl Script {
                  return number"
             }
             Script::RenameFrom => "return redis.pcall('RENAME', ARGV[1], KEYS[1])",
+            Script::Produce => {
+                "redis.pcall('XGROUP', 'CREATE', KEYS[1], 'g', '0', 'MKSTREAM') \
+                 redis.call('XADD', KEYS[1], '*', 'job', ARGV[1]) \
+                 return redis.call('XLEN', KEYS[1])"
+            }
+            Script::Consume => {
+                "local read = redis.pcall('XREADGROUP', 'GROUP', 'g', ARGV[1], 'COUNT', 1, 'STREAMS', KEYS[1], '>') \
+                 return read and read[1] and read[1][2][1][2][2]"
+            }
+            Script::Finish => {
+                "local claimed = redis.pcall('XAUTOCLAIM', KEYS[1], 'g', ARGV[1], 0, 0, 'COUNT', 1)[2] \
+                 if not claimed or not claimed[1] then return false end \
+                 redis.call('XACK', KEYS[1], 'g', claimed[1][1]) \
+                 redis.call('XDEL', KEYS[1], claimed[1][1]) \
+                 return claimed[1][2][2]"
+            }
+            Script::Drain => {
+                "redis.pcall('XREADGROUP', 'GROUP', 'g', 'drain', 'STREAMS', KEYS[1], '>') \
+                 local jobs = redis.pcall('XAUTOCLAIM', KEYS[1], 'g', 'drain', 0, 0, 'COUNT', 100000)[2] or {} \
+                 for i, entry in ipairs(jobs) do jobs[i] = entry[2][2] end \
+                 return jobs"
+            }
         }
     }
 

@@ -32,12 +32,14 @@ pub enum Mix {
     Journal,
     /// A script of 100,000 Lua instructions among short commands on its keys.
     SlowScript,
+    /// A stream with a consumer group.
+    Stream,
     /// HyperLogLogs and bitmaps.
     Visitors,
 }
 
 impl Mix {
-    pub const ALL: [Mix; 11] = [
+    pub const ALL: [Mix; 12] = [
         Mix::Registers,
         Mix::Transfers,
         Mix::Ledger,
@@ -49,7 +51,10 @@ impl Mix {
         Mix::Journal,
         Mix::SlowScript,
         Mix::Visitors,
+        Mix::Stream,
     ];
+    /// All but the last, which a cluster refuses before its upgrade to formats 3.
+    pub const OF_FORMATS_2: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 1).0;
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -63,6 +68,7 @@ impl Mix {
             Mix::Counter => "counter",
             Mix::Journal => "journal",
             Mix::SlowScript => "slow-script",
+            Mix::Stream => "stream",
             Mix::Visitors => "visitors",
         }
     }

@@ -102,6 +102,7 @@ impl Client {
             Mix::Counter => self.counter(keys),
             Mix::Journal => self.journal(keys),
             Mix::SlowScript => self.slow_script(keys),
+            Mix::Stream => self.stream(keys),
             Mix::Visitors => self.visitors(keys),
         }
     }
@@ -215,6 +216,15 @@ impl Client {
             }
             _ => Request::Command(Script::TakeJob.eval(&[&ids], &[&keys.named("job-")])),
         }
+    }
+
+    fn stream(&mut self, keys: &Keys) -> Request {
+        let (script, argument) = match self.rng.below(8) {
+            0..=2 => (Script::Produce, self.token()),
+            3..=5 => (Script::Consume, format!("c{}", self.index)),
+            _ => (Script::Finish, format!("c{}", self.index)),
+        };
+        Request::Command(script.eval(&[&keys.named("jobs")], &[&argument]))
     }
 
     fn claims(&mut self, keys: &Keys) -> Request {
