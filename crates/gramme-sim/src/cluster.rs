@@ -453,6 +453,10 @@ impl Cluster {
             for node in nodes {
                 node.drain().await;
             }
+            // TCP delivers what a process has written before it ends.
+            let mut held_ms = 0;
+            cluster.net(|net| held_ms = net.weather().held_ms);
+            Sleep::span(cluster.0.world.clone(), held_ms * 1_000_000).await;
             cluster.0.world.log.borrow_mut().count("drained");
             cluster.0.hosts.borrow_mut()[host].unfit = true;
         });

@@ -339,6 +339,10 @@ impl Net {
         change(&mut self.weather);
     }
 
+    pub fn weather(&self) -> Weather {
+        self.weather
+    }
+
     /// Makes frames from and to a host take `factor` times as long.
     pub fn set_slow(&mut self, host: usize, factor: u32) {
         self.slow[host] = factor.max(1);
