@@ -168,8 +168,14 @@ impl Round {
         let Some(request) = self.attempt.requests.get(key).filter(|request| request.node == from) else {
             return;
         };
+        let now = self.node.0.env.now();
+        // A node that has just started may be about to connect to the primary. It asks again at each tick until then.
+        let awaits_connection =
+            to.is_some_and(|to| !self.node.reaches(to) && !self.node.0.reach.borrow().has_settled(to, now));
+        let moves = if awaits_connection { QUICK_MOVES_MAX + 1 } else { request.moves + 1 };
         let (node, insist) = match to {
             None => self.choose_primary(request.partition),
+            Some(_) if awaits_connection => (from, request.insist),
             Some(to) if to == from => (from, request.insist),
             Some(to) if self.node.reaches(to) && !self.avoided.contains(&to) && request.moves < MOVES_MAX => {
                 (to, Insist::No)
@@ -178,7 +184,7 @@ impl Round {
             Some(_) => (from, Insist::IfFit),
         };
         if let Some(request) = self.attempt.requests.get_mut(key) {
-            *request = Request { node, insist, heard_at: None, moves: request.moves + 1, ..*request };
+            *request = Request { node, insist, heard_at: None, moves, ..*request };
         }
     }
 
