@@ -95,7 +95,8 @@ impl Node {
     /// Locks a key for a single write, which holds no other lock and so wounds nobody. Waiters of a lower `age` come first.
     pub(crate) async fn lock_locally(&self, partition: PartitionId, key: &Key, age: Stamp) -> LocalLock {
         let owner = Owner { age, executor: self.address(), round: self.0.rounds.next_number(), attempt: 0 };
-        let tenure = Tenure { is_local: true, ..Tenure::new(self.0.env.now(), Mono(u64::MAX)) };
+        let mut tenure = Tenure::new(self.0.env.now(), Mono(u64::MAX), self.live());
+        tenure.is_local = true;
         self.0.locks.request(owner, true, [(partition, key)].into_iter(), tenure);
         let lock = LocalLock(self.0.locks.clone(), owner);
         self.0.locks.granted(owner).await;

@@ -85,7 +85,7 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
     let mut pause = Duration::from_millis(BLOCKED_MS);
     loop {
         let now = node.0.env.now();
-        let mut tenure = Tenure::new(now, deadline + Duration::from_millis(COMMIT_WAIT_MS));
+        let mut tenure = Tenure::new(now, deadline + Duration::from_millis(COMMIT_WAIT_MS), node.live());
         if lock.is_slow {
             tenure.slow_from = now;
         }

@@ -1,6 +1,7 @@
 //! What a shard keeps as a primary: its locks, who waits for them, its terms, and its writes that have not reached W.
 
 use crate::env::Mono;
+use crate::live::Live;
 use crate::signal::Signal;
 use gramme_core::limits::SLOW_ROUND_MS;
 use gramme_core::locks::{LockTable, Owner};
@@ -39,6 +40,8 @@ pub(crate) struct Tenure {
     pub(crate) ends_at: Mono,
     /// Whether another primary may have granted the same locks meanwhile.
     pub(crate) is_doubtful: bool,
+    /// Holds up a ring change, so that this node is still a home of the keys when the commit arrives.
+    _live: Rc<Live>,
 }
 
 /// What a shard knows of the primary of one partition.
@@ -137,7 +140,7 @@ impl Locks {
 }
 
 impl Tenure {
-    pub(crate) fn new(now: Mono, ends_at: Mono) -> Tenure {
+    pub(crate) fn new(now: Mono, ends_at: Mono, live: Rc<Live>) -> Tenure {
         Tenure {
             granted: Rc::default(),
             is_local: false,
@@ -145,6 +148,7 @@ impl Tenure {
             slow_from: now + Duration::from_millis(SLOW_ROUND_MS),
             ends_at,
             is_doubtful: false,
+            _live: live,
         }
     }
 }
