@@ -20,7 +20,8 @@ use crate::table::Entry;
 use crate::{Access, Action, Draft, Interrupt, KeyCommand, Looks};
 use bytes::Bytes;
 pub use cache::{ScriptCache, Text};
-use calls::Rules;
+use calls::{Calls, Rules};
+pub use calls::{Query, scan_page};
 use gramme_core::Key;
 use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_wire::resp::Reply;
@@ -94,10 +95,11 @@ fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
     let (limits, seed) = (draft.script_limits, draft.random());
     let pending_max = draft.pending_bytes() + SCRIPT_MEMORY_BYTES_MAX;
     draft.begin_undo();
+    let mut calls = Calls::new(rules);
     let mut call = |request: Request<'_>| {
         let reply = match request {
-            Request::Run(words) => rules.call(draft, words)?,
-            Request::IsAllowed(words) => rules.is_allowed(draft, words),
+            Request::Run(words) => calls.call(draft, words)?,
+            Request::IsAllowed(words) => calls.is_allowed(draft, words),
         };
         if draft.pending_bytes() > pending_max { Err(Abort::Memory) } else { Ok(reply) }
     };

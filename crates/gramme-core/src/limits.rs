@@ -197,6 +197,10 @@ pub const SCRIPT_MS: u64 = 5000;
 pub const LEGACY_SCRIPT_MS: u64 = 20;
 /// Bytes of a script's Lua heap. Its reply, its writes, and the arguments and the reply of each command it calls may each have as many.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 16 << 20;
+/// Different calls of commands like SCAN and PUBSUB in one script. The script runs again for each.
+pub const SCRIPT_QUERIES_MAX: usize = 256;
+/// Keys that DBSIZE and INFO count before they estimate.
+pub const DBSIZE_COUNTED_MAX: u64 = 10_000;
 /// Elements that one command of a script may visit in such a cluster: more than it could in the script's time.
 pub const LEGACY_SCRIPT_VISITS_MAX: usize = 1 << 18;
 /// Bytes of messages that wait until a Redis client reads them. A node disconnects a subscriber with more, as Redis does.

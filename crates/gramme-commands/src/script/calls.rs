@@ -1,13 +1,17 @@
 //! The commands that a script calls. An error that Redis would answer too goes to the script. One that only Gramme has aborts it.
 
+mod queries;
+
 use super::watchdog::Abort;
-use crate::glob::Pattern;
-use crate::table::{self, Run};
+use crate::errors::wrong_number;
+use crate::numbers::integer;
+use crate::table::{self, Entry, Run};
 use crate::{Draft, Exceeded, Interrupt, KeyCommand, word};
 use bytes::Bytes;
 use gramme_core::Key;
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_wire::resp::Reply;
-use std::collections::BTreeSet;
+pub use queries::{Query, scan_page};
 use std::rc::Rc;
 
 /// What a script may do.
@@ -18,9 +22,20 @@ pub(super) struct Rules {
     pub(super) declared_only: Option<Rc<[Option<Key>]>>,
 }
 
-impl Rules {
-    /// Runs a command of the script.
-    pub(super) fn call(&self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
+/// Runs the commands of one run of a script.
+pub(super) struct Calls<'r> {
+    rules: &'r Rules,
+    bucket: &'static str,
+    /// How often it has called RANDOMKEY.
+    random_keys: usize,
+}
+
+impl<'r> Calls<'r> {
+    pub(super) fn new(rules: &'r Rules) -> Calls<'r> {
+        Calls { rules, bucket: rules.bucket, random_keys: 0 }
+    }
+
+    pub(super) fn call(&mut self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
         let Some(entry) = table::find(&words[0]) else {
             let name = word(&words[0].slice(..words[0].len().min(NAME_BYTES_MAX)));
             return match table::instead_of(&name).is_some() || is_beyond_redis_7_2(&name) {
@@ -31,20 +46,8 @@ impl Rules {
         if !entry.takes(words.len()) {
             return Ok(Reply::err("Wrong number of args calling Redis command from script"));
         }
-        match entry.run {
-            Run::Keys(_) | Run::Strings(_) => {}
-            _ if entry.name == "time" => {
-                let ms = draft.now_ms();
-                return Ok(Reply::texts([(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()]));
-            }
-            _ if entry.name == "ping" && words.len() == 1 => return Ok(Reply::Simple("PONG")),
-            _ if matches!(entry.name, "ping" | "echo") && words.len() == 2 => {
-                return Ok(Reply::Value(words[1].clone()));
-            }
-            _ if entry.name == "publish" => return self.publish(draft, words),
-            _ if entry.name == "keys" && self.declared_only.is_some() => return Err(Abort::UndeclaredKey),
-            _ if entry.name == "keys" => return self.list(draft, &words[1]),
-            _ => return refuse(entry.name),
+        if !matches!(entry.run, Run::Keys(_) | Run::Strings(_)) {
+            return self.call_without_keys(draft, entry, words);
         }
         if let Some((_, missing)) = MISSING_SUBCOMMANDS.iter().find(|(name, _)| *name == entry.name)
             && let Some(subcommand) =
@@ -52,8 +55,8 @@ impl Rules {
         {
             return refuse(&format!("{} {subcommand}", entry.name));
         }
-        if self.reads_only && entry.writes() {
-            return Ok(Reply::err("Write commands are not allowed from read-only scripts."));
+        if self.rules.reads_only && entry.writes() {
+            return Ok(Reply::err(READS_ONLY));
         }
         let reply = match KeyCommand::parse(entry, self.bucket, words) {
             Some(Ok(command)) => self.run(draft, entry.name, &command)?,
@@ -63,6 +66,49 @@ impl Rules {
         abort_if_unsupported(entry.name, reply)
     }
 
+    fn call_without_keys(
+        &mut self,
+        draft: &mut Draft<'_>,
+        entry: &Entry,
+        words: &[Bytes],
+    ) -> Result<Reply, Abort> {
+        match (entry.name, &words[1..]) {
+            ("ping", []) => Ok(Reply::Simple("PONG")),
+            ("ping" | "echo", [text]) => Ok(Reply::Value(text.clone())),
+            ("ping", _) => Ok(wrong_number("ping")),
+            ("readonly" | "readwrite" | "asking", _) => Ok(Reply::Ok),
+            ("time", _) => {
+                let ms = draft.now_ms();
+                Ok(Reply::texts([(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()]))
+            }
+            ("publish", [channel, message]) => self.publish(draft, entry.name, channel, message),
+            ("keys" | "scan" | "dbsize" | "randomkey", _) if self.rules.declared_only.is_some() => {
+                Err(Abort::UndeclaredKey)
+            }
+            ("keys", [pattern]) => self.keys(draft, pattern),
+            ("scan", arguments) => self.scan(draft, arguments),
+            ("dbsize", _) => self.count_keys(draft),
+            ("randomkey", _) => self.random_key(draft),
+            ("select", [number]) => match integer(number)
+                .map(|number| BUCKETS_OF_DATABASES.get(number as usize))
+            {
+                Ok(Some(bucket)) if *bucket == self.bucket => Ok(Reply::Ok),
+                Ok(Some(_)) => {
+                    Err(failed("select", "a script cannot use another database than that of its connection"))
+                }
+                Ok(None) => Ok(Reply::err("DB index is out of range")),
+                Err(refusal) => Ok(refusal),
+            },
+            ("cluster", [question, ..])
+                if self.rules.declared_only.is_some() && word(question) == "countkeysinslot" =>
+            {
+                Err(Abort::UndeclaredKey)
+            }
+            ("info" | "pubsub" | "cluster" | "command", arguments) => self.ask(draft, entry.name, arguments),
+            _ => refuse(entry.name),
+        }
+    }
+
     /// Answers `redis.acl_check_cmd`: whether the permissions of this run allow a command.
     pub(super) fn is_allowed(&self, draft: &Draft<'_>, words: &[Bytes]) -> Reply {
         let Some(entry) = table::find(&words[0]) else {
@@ -70,17 +116,18 @@ impl Rules {
         };
         let is_declared = |name: &Bytes| {
             let key = Key::new(self.bucket, name).ok();
-            self.declared_only.as_ref().is_none_or(|declared| declared.contains(&key))
+            self.rules.declared_only.as_ref().is_none_or(|declared| declared.contains(&key))
         };
         Reply::Boolean(match entry.name {
             "publish" | "spublish" => draft.may_publish,
-            _ if self.reads_only && entry.writes() => false,
+            "keys" | "scan" | "dbsize" | "randomkey" => self.rules.declared_only.is_none(),
+            _ if self.rules.reads_only && entry.writes() => false,
             _ => !entry.takes(words.len()) || entry.keys_among(words).all(is_declared),
         })
     }
 
     fn run(&self, draft: &mut Draft<'_>, name: &str, command: &KeyCommand) -> Result<Reply, Abort> {
-        if let Some(declared) = &self.declared_only
+        if let Some(declared) = &self.rules.declared_only
             && (command.may_use_any_key() || !command.keys.iter().all(|key| declared.contains(key)))
         {
             return Err(Abort::UndeclaredKey);
@@ -100,41 +147,21 @@ impl Rules {
         }
     }
 
-    fn publish(&self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
-        if self.reads_only {
-            return Ok(Reply::err("Write commands are not allowed from read-only scripts."));
+    fn publish(
+        &self,
+        draft: &mut Draft<'_>,
+        name: &str,
+        channel: &Bytes,
+        message: &Bytes,
+    ) -> Result<Reply, Abort> {
+        if self.rules.reads_only {
+            return Ok(Reply::err(READS_ONLY));
         }
         if !draft.may_publish {
-            return Err(failed("publish", "the user needs the permission to publish on all channels"));
+            return Err(failed(name, "the user needs the permission to publish on all channels"));
         }
-        let subscribers = draft.publish(&words[1], &words[2]);
-        subscribers.map_or_else(|| refuse("publish"), |count| Ok(Reply::Integer(count as i64)))
-    }
-
-    /// Answers KEYS from a listing that the door has made, with the changes of the draft.
-    fn list(&self, draft: &mut Draft<'_>, pattern: &Bytes) -> Result<Reply, Abort> {
-        let listing =
-            draft.listings.iter().find(|(listed, _)| listed == pattern).map(|(_, keys)| keys.clone());
-        let mut names = match listing {
-            Some(Reply::Array(names)) => names,
-            Some(other) => return abort_if_unsupported("keys", other),
-            None => {
-                if draft.listings.len() < LISTS_MAX {
-                    draft.interrupt(Interrupt::NeedsListing(pattern.clone()));
-                }
-                return Err(Abort::Unsupported(format!("a script may call KEYS with {LISTS_MAX} patterns")));
-            }
-        };
-        let (Ok(pattern), bucket) = (Pattern::read(pattern), self.bucket) else {
-            return Ok(Reply::Array(names));
-        };
-        let changed =
-            || draft.changed_keys().filter(|(key, _)| key.bucket() == bucket && pattern.matches(key.key()));
-        let stale: BTreeSet<&[u8]> = changed().map(|(key, _)| key.key()).collect();
-        names.retain(|name| !matches!(name, Reply::Value(name) if stale.contains(&name[..])));
-        let written = changed().filter(|(_, has_value)| *has_value);
-        names.extend(written.map(|(key, _)| Reply::Value(Bytes::copy_from_slice(key.key()))));
-        Ok(Reply::Array(names))
+        let subscribers = draft.publish(channel, message);
+        subscribers.map_or_else(|| refuse(name), |count| Ok(Reply::Integer(count as i64)))
     }
 }
 
@@ -167,6 +194,7 @@ fn failed(name: &str, why: impl std::fmt::Display) -> Abort {
     Abort::Unsupported(format!("in {}, {why}", name.to_ascii_uppercase()))
 }
 
+const READS_ONLY: &str = "Write commands are not allowed from read-only scripts.";
 /// The commands that Redis 7.2 does not allow in scripts either.
 const FORBIDDEN_IN_REDIS: &str = "acl auth bgrewriteaof bgsave client config debug discard eval eval_ro evalsha evalsha_ro exec \
     failover fcall fcall_ro function hello latency module monitor multi psubscribe psync punsubscribe quit replconf replicaof reset \
@@ -183,5 +211,3 @@ const MISSING_SUBCOMMANDS: [(&str, &[&str]); 4] = [
 ];
 /// How many bytes of an unknown command's name are looked at.
 const NAME_BYTES_MAX: usize = 128;
-/// How many patterns a script may look for.
-const LISTS_MAX: usize = 16;

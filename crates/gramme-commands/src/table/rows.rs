@@ -225,7 +225,7 @@ pub(super) const ROWS: &[Entry] = &[
     row("evalsha_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a Lua script that the node remembers and that only reads."),
         RUNS, Script),
     row("script", -2, &["noscript"], (NONE, FREE), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
-        "LOAD, EXISTS, FLUSH and KILL, which ends no script. Each node remembers scripts for itself; clients send a script again if a node does not know it. FLUSH needs the permission to write the whole database.", Door),
+        "LOAD, EXISTS, FLUSH and KILL, which ends no script. LOAD and FLUSH reach all nodes. FLUSH needs the permission to write the whole database.", Door),
 
     row("ping", -1, &["fast"], (NONE, FREE), ("connection", "1.0.0", "Returns the server's liveliness response."),
         "An error that begins with LOADING until the node can serve.", Door),
@@ -319,7 +319,7 @@ const APPENDS: &str = "The number in the id of `*` begins at random; see Streams
 const TRIMS: &str = "With `~` it removes as many as without, up to LIMIT or 10,000 entries.";
 const SCRIPTS: &[&str] = &["write", "denyoom", "noscript", "movablekeys"];
 const SCRIPTS_THAT_READ: &[&str] = &["readonly", "noscript", "movablekeys"];
-const RUNS: &str = "A script may take 5 s, and some libraries are missing; see Scripts.";
+const RUNS: &str = "A script may take 5 s; see Scripts.";
 const BLOCKING: &[&str] = &["write", "blocking"];
 const READ_COUNTED: &[&str] = &["readonly", "movablekeys"];
 const READ_FAST: &[&str] = &["readonly", "fast"];

@@ -55,7 +55,9 @@ pub(super) fn handler(entry: &Entry) -> Option<Handler> {
         "client" => Connection(session::client::client),
         "command" => Session(|_, _, args| session::command::command(args)),
         "config" => Server(|shard, _, args| Box::pin(session::config::config(&shard.service, args))),
-        "info" => Connection(|session, shard, args| Box::pin(server::info(session, &shard.service, args))),
+        "info" => {
+            Connection(|session, shard, args| Box::pin(server::info(Some(session), &shard.service, args)))
+        }
         "slowlog" => Session(|_, shard, args| shard.service.redis.slow.slowlog(args)),
         "latency" => Session(|_, shard, args| shard.service.redis.slow.latency(args)),
         "time" => Session(|_, shard, _| server::time(&shard.service)),

@@ -14,6 +14,7 @@ use gramme_commands::glob::{self, Pattern};
 use gramme_commands::numbers::integer;
 use gramme_commands::type_name;
 use gramme_core::collection::elements_of;
+use gramme_core::limits::DBSIZE_COUNTED_MAX;
 use gramme_core::{PartitionId, Record};
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
@@ -242,7 +243,7 @@ pub(super) struct Size {
     pub(super) ttl_ms: u64,
 }
 
-/// Counts the keys of one partition after the other, until there are enough to estimate the rest. Up to [`COUNTED_MAX`]
+/// Counts the keys of one partition after the other, until there are enough to estimate the rest. Up to [`DBSIZE_COUNTED_MAX`]
 /// keys the result is exact, except for changes meanwhile. Beyond that it is an estimate within a few percent.
 pub(super) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Failure>> {
     let partitions = service.partitions() as u64;
@@ -266,7 +267,7 @@ pub(super) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Fa
         seen.expires += counted.expires;
         seen.ttl_ms = seen.ttl_ms.saturating_add(counted.ttl_ms);
         visited += 1;
-        if seen.keys >= COUNTED_MAX {
+        if seen.keys >= DBSIZE_COUNTED_MAX {
             break;
         }
     }
@@ -302,8 +303,6 @@ const COUNT_MAX: usize = 16_384;
 const PARTITIONS_MAX: usize = 64;
 /// How many partitions are read at the same time.
 const AHEAD: usize = 8;
-/// How many keys DBSIZE and INFO count before they estimate.
-const COUNTED_MAX: u64 = 10_000;
 /// The memory that a key takes in an answer, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
 

@@ -14,6 +14,8 @@ pub(super) struct Scope {
     pub(super) has_limits: bool,
     /// Whether the user may not publish on every channel.
     pub(super) has_closed_channels: bool,
+    /// Whether the user may read every channel, so that its scripts may call PUBSUB.
+    pub(super) may_list_channels: bool,
     /// R and W for commands that do not name them. With `None` the bucket's settings apply.
     pub(super) r: Option<Level>,
     pub(super) w: Option<Level>,

@@ -1,18 +1,19 @@
 //! Finds the script of EVAL and EVALSHA, and runs the command SCRIPT.
 
+mod queries;
+
 use super::handlers::ReplyFuture;
-use super::scope::Scope;
 use super::session::{Session, unknown_subcommand, wrong_number};
-use super::{ShardHandle, keyspace, word};
+use super::{ShardHandle, word};
 use crate::script_timer;
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_commands::script::{self, Text};
 use gramme_commands::table::Entry;
 use gramme_core::gossip::user::Right;
-use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
 use gramme_wire::resp::Reply;
+pub(super) use queries::answer as list_keys;
 use std::time::{Duration, Instant};
 
 /// Finds the script of `EVAL script numkeys key... arg...` or one of its kin.
@@ -57,22 +58,6 @@ pub(super) async fn fetch(shard: &ShardHandle, names: &[Bytes]) {
             }
         }
     }
-}
-
-/// Runs KEYS for a script, and adds the reply to those that the script gets when it runs again.
-pub(super) async fn list_keys(
-    shard: &ShardHandle,
-    scope: Scope,
-    pattern: Bytes,
-    listings: &mut Vec<(Bytes, Reply)>,
-) {
-    let mut keys = keyspace::keys(shard, scope, &[Bytes::from_static(b"KEYS"), pattern.clone()]).await;
-    let earlier: usize = listings.iter().map(|(_, keys)| keys.size()).sum();
-    if earlier + keys.size() > SCRIPT_MEMORY_BYTES_MAX {
-        let mib = SCRIPT_MEMORY_BYTES_MAX >> 20;
-        keys = Reply::Unsupported(format!("the keys take more than {mib} MiB: use SCAN outside the script"));
-    }
-    listings.push((pattern, keys));
 }
 
 /// `SCRIPT LOAD`, `EXISTS`, `FLUSH` and `KILL`.

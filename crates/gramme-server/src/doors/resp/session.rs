@@ -77,12 +77,12 @@ impl Session {
     /// Starts the state of a new connection.
     pub(super) fn new(service: &Arc<Service>, address: SocketAddr, door: SocketAddr) -> Session {
         let listed = Listed::new(service, address, door);
-        Session {
+        let mut session = Session {
             subscriptions: Subscriptions::new(service, listed.client().id),
             listed,
             version: Version::Resp2,
             revision: service.cluster.users.revision(),
-            who: service.cluster.users.stranger(service.token.as_ref()),
+            who: None,
             scope: Scope::default(),
             queue: None,
             watched: Watched::new(),
@@ -91,7 +91,9 @@ impl Session {
             deliveries: Vec::new(),
             has_unread: false,
             over: false,
-        }
+        };
+        session.set_who(service.cluster.users.stranger(service.token.as_ref()));
+        session
     }
 
     /// Returns the protocol version that the client chose.
@@ -117,16 +119,23 @@ impl Session {
             return;
         }
         self.revision = revision;
-        self.who = match &self.who {
+        self.set_who(match &self.who {
             Some(who) => users.again(service.token.as_ref(), who),
             None => users.stranger(service.token.as_ref()),
-        };
+        });
+    }
+
+    fn set_who(&mut self, who: Option<Who>) {
+        self.scope.may_list_channels = who
+            .as_ref()
+            .is_some_and(|who| who.is_admin() || who.may_with(Right::Read, rights::CHANNELS, b""));
+        self.who = who;
     }
 
     /// Notes who the client is.
     fn admit(&mut self, who: Who) {
         self.listed.client().state().user = who.name().to_owned();
-        self.who = Some(who);
+        self.set_who(Some(who));
     }
 
     /// Returns whether the connection is to be closed.
@@ -284,9 +293,10 @@ impl Session {
     pub(super) fn reset(&mut self, shard: &ShardHandle, _: &[Bytes]) -> Reply {
         self.listed.client().state().name = Bytes::new();
         let service = &shard.service;
-        (self.version, self.who) = (Version::Resp2, service.cluster.users.stranger(service.token.as_ref()));
+        self.version = Version::Resp2;
         self.listed.client().state().user = DEFAULT.to_owned();
         (self.scope, self.queue) = (Scope::default(), None);
+        self.set_who(service.cluster.users.stranger(service.token.as_ref()));
         self.watched.clear();
         self.subscriptions.clear();
         self.muted.set(Muted::No);

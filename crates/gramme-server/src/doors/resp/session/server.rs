@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// `INFO [section...]`.
 pub(in crate::doors::resp) async fn info(
-    session: &super::Session,
+    session: Option<&super::Session>,
     service: &Arc<Service>,
     args: &[Bytes],
 ) -> Reply {
@@ -26,7 +26,7 @@ pub(in crate::doors::resp) async fn info(
         wanted.is_empty() || wanted.iter().any(|name| matches!(&**name, "all" | "everything" | "default"));
     let mut text = String::new();
     let is_wanted = |name: &str| all || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name));
-    let mut sections = sections(service, wanted.is_empty() && may_be_old_redis_py(session)).await;
+    let mut sections = sections(service, wanted.is_empty() && session.is_some_and(may_be_old_redis_py)).await;
     if is_wanted("Keyspace") {
         sections.push(("Keyspace", Figures::sizes(service).await));
     }

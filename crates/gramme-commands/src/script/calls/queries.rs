@@ -1,0 +1,191 @@
+//! The commands of a script that only its door can answer, since they ask other nodes: KEYS, SCAN, PUBSUB and the like.
+//!
+//! The run ends at the first such call. The door gets the answer, and the script runs again with it. The door sees what is stored, so
+//! the changes of the draft are added here.
+
+use super::{Calls, abort_if_unsupported, failed};
+use crate::glob::Pattern;
+use crate::script::watchdog::Abort;
+use crate::{Draft, Interrupt, type_name, word};
+use bytes::{Buf, BufMut, Bytes};
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use gramme_core::collection::elements_of;
+use gramme_core::limits::{DBSIZE_COUNTED_MAX, SCRIPT_QUERIES_MAX};
+use gramme_wire::resp::Reply;
+use std::collections::BTreeSet;
+
+/// Such a command. Between the door and the executor it travels as bytes (`docs/format/wire.md`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Query {
+    pub database: u8,
+    /// At least one, the name in lower case.
+    pub words: Vec<Bytes>,
+}
+
+impl Query {
+    pub fn encode(&self) -> Bytes {
+        let mut bytes = vec![self.database];
+        for word in &self.words {
+            bytes.put_u32(word.len() as u32);
+            bytes.put_slice(word);
+        }
+        bytes.into()
+    }
+
+    pub fn decode(mut bytes: Bytes) -> Option<Query> {
+        let (database, mut words) = (bytes.try_get_u8().ok()?, Vec::new());
+        while bytes.has_remaining() {
+            let length = bytes.try_get_u32().ok()? as usize;
+            words.push((length <= bytes.len()).then(|| bytes.split_to(length))?);
+        }
+        (usize::from(database) < BUCKETS_OF_DATABASES.len() && !words.is_empty())
+            .then_some(Query { database, words })
+    }
+
+    /// Returns whether this and an encoded query are calls of SCAN that differ at most in their cursor.
+    pub fn is_same_scan(&self, other: &Bytes) -> bool {
+        Query::decode(other.clone()).is_some_and(|other| {
+            self.database == other.database
+                && [self, &other].iter().all(|query| query.words[0] == "scan")
+                && self.words.get(2..) == other.words.get(2..)
+        })
+    }
+}
+
+impl Calls<'_> {
+    /// Returns the door's reply to a command in the selected database.
+    pub(super) fn ask(
+        &self,
+        draft: &mut Draft<'_>,
+        name: &'static str,
+        arguments: &[Bytes],
+    ) -> Result<Reply, Abort> {
+        answer(draft, name, self.query(name, arguments))
+    }
+
+    fn query(&self, name: &'static str, arguments: &[Bytes]) -> Query {
+        let database = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == self.bucket);
+        let words = [&[Bytes::from(name)], arguments].concat();
+        Query { database: database.expect("scripts run in databases") as u8, words }
+    }
+
+    pub(super) fn keys(&self, draft: &mut Draft<'_>, pattern: &Bytes) -> Result<Reply, Abort> {
+        match self.ask(draft, "keys", std::slice::from_ref(pattern))? {
+            Reply::Array(mut names) => {
+                let mut written = self.written(draft, pattern, None);
+                names.iter().filter_map(key_name).for_each(|name| _ = written.remove(name));
+                self.drop_deleted(draft, &mut names);
+                names.extend(written.into_iter().map(Reply::Value));
+                Ok(Reply::Array(names))
+            }
+            refusal => Ok(refusal),
+        }
+    }
+
+    /// Keys that the draft has created come with the last page.
+    pub(super) fn scan(&self, draft: &mut Draft<'_>, arguments: &[Bytes]) -> Result<Reply, Abort> {
+        let reply = self.ask(draft, "scan", arguments)?;
+        let Some((cursor, names)) = scan_page(&reply) else { return Ok(reply) };
+        let mut names = names.to_vec();
+        self.drop_deleted(draft, &mut names);
+        if cursor == "0" {
+            let option = |name| {
+                arguments[1..].chunks_exact(2).rfind(|pair| word(&pair[0]) == name).map(|pair| &pair[1])
+            };
+            let mut written = self.written(
+                draft,
+                option("match").map_or(b"*", |pattern| pattern),
+                option("type").map(word),
+            );
+            let this = self.query("scan", arguments);
+            let pages = draft.listings.iter().filter(|(query, _)| this.is_same_scan(query));
+            let listed = pages.filter_map(|(_, page)| scan_page(page)).flat_map(|(_, names)| names);
+            listed.filter_map(key_name).for_each(|name| _ = written.remove(name));
+            names.extend(written.into_iter().map(Reply::Value));
+        }
+        Ok(Reply::Array(vec![Reply::Text(cursor.to_owned()), Reply::Array(names)]))
+    }
+
+    /// The count of a large database is an estimate anyway, so it leaves the draft out.
+    pub(super) fn count_keys(&self, draft: &mut Draft<'_>) -> Result<Reply, Abort> {
+        match self.ask(draft, "dbsize", &[])? {
+            Reply::Integer(count)
+                if (count as u64) < DBSIZE_COUNTED_MAX && draft.changed_keys().next().is_some() =>
+            {
+                self.all_keys(draft).map(|names| Reply::Integer(names.len() as i64))
+            }
+            reply => Ok(reply),
+        }
+    }
+
+    pub(super) fn random_key(&mut self, draft: &mut Draft<'_>) -> Result<Reply, Abort> {
+        // The number makes each call a query of its own.
+        self.random_keys += 1;
+        let mut names = vec![self.ask(draft, "randomkey", &[self.random_keys.to_string().into()])?];
+        self.drop_deleted(draft, &mut names);
+        if names.is_empty() || names == [Reply::Null] && draft.changed_keys().next().is_some() {
+            names = self.all_keys(draft)?;
+        }
+        Ok(draft
+            .random()
+            .checked_rem(names.len() as u64)
+            .map_or(Reply::Null, |at| names.swap_remove(at as usize)))
+    }
+
+    fn all_keys(&self, draft: &mut Draft<'_>) -> Result<Vec<Reply>, Abort> {
+        match self.keys(draft, &"*".into())? {
+            Reply::Array(names) => Ok(names),
+            _ => Err(failed("keys", "the keys cannot be listed")),
+        }
+    }
+
+    fn drop_deleted(&self, draft: &Draft<'_>, names: &mut Vec<Reply>) {
+        let is_deleted = |name: &Bytes| {
+            let key = gramme_core::Key::new(self.bucket, name).ok();
+            key.and_then(|key| draft.change_of(&key))
+                .is_some_and(|change| !change.sibling.is_live(draft.now_ms()))
+        };
+        names.retain(|name| !key_name(name).is_some_and(is_deleted));
+    }
+
+    /// Returns the keys that the draft has given a value, if they match a pattern and have a type.
+    fn written(&self, draft: &Draft<'_>, pattern: &[u8], wanted_type: Option<String>) -> BTreeSet<Bytes> {
+        let Ok(pattern) = Pattern::read(pattern) else { return BTreeSet::new() };
+        let type_of = |key| {
+            type_name(draft.change_of(key).and_then(|change| Some(elements_of(&change.sibling)?.kind())))
+        };
+        let matching = draft.changed_keys().filter(|(key, has_value)| {
+            *has_value
+                && key.bucket() == self.bucket
+                && pattern.matches(key.key())
+                && wanted_type.as_ref().is_none_or(|wanted| wanted == type_of(key))
+        });
+        matching.map(|(key, _)| Bytes::copy_from_slice(key.key())).collect()
+    }
+}
+
+/// Returns the door's answer. Without one, it ends the run so that the door can get it.
+fn answer(draft: &mut Draft<'_>, name: &str, query: Query) -> Result<Reply, Abort> {
+    let query = query.encode();
+    if let Some((_, reply)) = draft.listings.iter().find(|(answered, _)| *answered == query) {
+        return abort_if_unsupported(name, reply.clone());
+    }
+    if draft.listings.len() < SCRIPT_QUERIES_MAX {
+        draft.interrupt(Interrupt::NeedsListing(query));
+    }
+    Err(failed(
+        name,
+        format_args!("a script may make {SCRIPT_QUERIES_MAX} different calls of commands like this"),
+    ))
+}
+
+/// Returns the next cursor and the keys of a reply to SCAN.
+pub fn scan_page(reply: &Reply) -> Option<(&str, &[Reply])> {
+    let Reply::Array(parts) = reply else { return None };
+    let [Reply::Text(cursor), Reply::Array(names)] = &parts[..] else { return None };
+    Some((cursor, names))
+}
+
+fn key_name(reply: &Reply) -> Option<&Bytes> {
+    if let Reply::Value(name) = reply { Some(name) } else { None }
+}

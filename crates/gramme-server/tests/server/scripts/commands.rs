@@ -1,0 +1,93 @@
+//! Commands without keys in scripts.
+
+use super::say;
+use crate::cluster::{Cluster, ONE, THREE, until};
+use crate::users::add;
+use crate::wire::Redis;
+
+fn eval(redis: &mut Redis, script: &str) -> String {
+    say(redis, &["EVAL", script, "0"])
+}
+
+#[test]
+fn a_script_reaches_the_subscribers_of_other_nodes() {
+    let cluster = Cluster::start(&THREE);
+    cluster.wait_met(&[0, 1, 2]);
+    let [mut redis, mut plain, mut sharded] = [0, 1, 2].map(|node| Redis::connect(cluster.resp(node)));
+    plain.ask("SUBSCRIBE news");
+    sharded.ask("SSUBSCRIBE news");
+    let count =
+        "return {redis.call('pubsub', 'numsub', 'news')[2], redis.call('pubsub', 'shardnumsub', 'news')[2]}";
+    until(|| eval(&mut redis, count) == "[:1 :1]").expect("both subscribers are counted");
+    // The script runs again for PUBSUB, and still publishes and counts once.
+    let script = "redis.call('publish', 'news', redis.call('incr', 'n')) \
+        redis.call('pubsub', 'channels') return redis.call('ping')";
+    for number in 1..=2 {
+        assert_eq!(eval(&mut redis, script), "+PONG");
+        assert_eq!(plain.hear(), format!("[message news {number}]"));
+    }
+    assert_eq!(
+        eval(&mut redis, "return redis.call('info', 'server'):match('redis_version:(%d+%.%d+)')"),
+        "7.2"
+    );
+}
+
+#[test]
+fn a_script_that_lists_keys_sees_its_own_changes() {
+    let cluster = Cluster::start(&THREE);
+    cluster.wait_met(&[0, 1, 2]);
+    let mut redis = Redis::connect(cluster.resp(1));
+    let only_new = "local before = redis.call('randomkey') redis.call('set', 'new', 1) \
+        return {before, redis.call('randomkey'), redis.call('dbsize'), redis.call('del', 'new'), redis.call('dbsize')}";
+    assert_eq!(eval(&mut redis, only_new), "[(nil) new :1 :1 :0]");
+    assert_eq!(eval(&mut redis, "for i = 1, 300 do redis.call('set', 'job:' .. i, i) end"), "(nil)");
+    let remove_all = "redis.call('del', 'job:1') redis.call('set', 'job:2', 0) redis.call('rpush', 'job:new', 1) \
+        local cursor, listed = '0', 0 \
+        repeat \
+            local page = redis.call('scan', cursor, 'match', 'job:*') \
+            for _, key in ipairs(page[2]) do listed = listed + 1 redis.call('del', key) end \
+            cursor = page[1] \
+        until cursor == '0' \
+        return {listed, redis.call('dbsize'), redis.call('randomkey')}";
+    assert_eq!(eval(&mut redis, remove_all), "[:300 :0 (nil)]");
+    assert_eq!(say(&mut Redis::connect(cluster.resp(2)), &["DBSIZE"]), ":0");
+    assert!(eval(&mut redis, "return redis.pcall('scan', 'x')").starts_with("-ERR invalid cursor"));
+    let endless = "redis.call('set', 'k', 1) for i = 1, 1e9 do redis.call('command', 'info', i) end";
+    assert!(eval(&mut redis, endless).contains("256 different calls"));
+    assert_eq!(redis.ask("EXISTS k"), ":0");
+}
+
+#[test]
+fn commands_without_keys_need_their_permissions() {
+    let cluster = Cluster::start(&ONE);
+    assert_eq!(Redis::connect(cluster.resp(0)).ask("SET k zero"), "+OK");
+    let admin = add(&cluster, "", "ada", &["admin"]);
+    let whole = add(&cluster, &admin, "whole", &["read:default", "write:default"]);
+    let shop = add(&cluster, &admin, "shop", &["read:default/shop:", "write:default/shop:"]);
+    let mut redis = Redis::connect(cluster.resp(0));
+    until(|| redis.ask(&format!("AUTH whole {whole}")) == "+OK").expect("the node knows the user");
+    for call in ["'pubsub', 'channels'", "'publish', 'news', 1"] {
+        let refused = eval(&mut redis, &format!("redis.call('del', 'k') redis.pcall({call})"));
+        assert!(refused.contains("changed nothing") && refused.contains("permission"), "{call}: {refused}");
+    }
+    assert_eq!(redis.ask("GET k"), "zero");
+    until(|| redis.ask(&format!("AUTH shop {shop}")) == "+OK").expect("the node knows the user");
+    for call in ["'scan', 0", "'dbsize'", "'randomkey'"] {
+        assert!(eval(&mut redis, &format!("return redis.call({call})")).starts_with("-NOPERM"), "{call}");
+    }
+    let check = "return {KEYS[1], redis.acl_check_cmd('get', KEYS[2]), redis.acl_check_cmd('get', 'k')}";
+    assert_eq!(say(&mut redis, &["EVAL", check, "2", "shop:", "shop:1"]), "[shop: :1 (nil)]");
+}
+
+#[test]
+fn replies_of_scripts_have_the_types_of_resp3() {
+    let cluster = Cluster::start(&ONE);
+    let mut redis = Redis::connect(cluster.resp(0));
+    let script = "return {{big_number = '12'}, {verbatim_string = {format = 'mkd', string = 'a'}}}";
+    assert_eq!(eval(&mut redis, script), "[12 a]");
+    let mut socket = std::net::TcpStream::connect(cluster.resp(0)).unwrap();
+    std::io::Write::write_all(&mut socket, format!("HELLO 3\r\nEVAL \"{script}\" 0\r\nQUIT\r\n").as_bytes())
+        .unwrap();
+    let replies = std::io::read_to_string(socket).unwrap();
+    assert!(replies.ends_with("*2\r\n(12\r\n=5\r\nmkd:a\r\n+OK\r\n"), "{replies}");
+}
