@@ -22,7 +22,7 @@ import tempfile
 from beside_redis.compare import choose, compare
 from beside_redis.libraries import compare_libraries
 from beside_redis.events import compare_events
-from beside_redis.servers import start_gramme, start_redis, wait_for
+from beside_redis.servers import Client, start_gramme, start_redis, wait_for
 from beside_redis.streams import scatter
 
 
@@ -54,7 +54,7 @@ def main():
             sys.exit("no command is left")
         is_well = compare(ports, lines, chosen.commands, random.Random(chosen.seed), chosen.shows)
         if not chosen.only:
-            is_well &= compare_libraries(ports, chosen.commands // 10, random.Random(chosen.seed))
+            is_well &= compare_libraries([Client(port).ask for port in ports], chosen.commands // 10, random.Random(chosen.seed))
         is_well &= compare_events(ports, lines, chosen.events, random.Random(chosen.seed), chosen.shows)
         if not chosen.self:
             is_well &= scatter(port, other, lines, chosen.streams, random.Random(chosen.seed))
