@@ -121,8 +121,10 @@ impl Engine {
         };
         let lua = &self.lua;
         watchdog::watch_script(lua)?;
-        let keys = Conversion::new(lua, Version::Resp2).strings(&script.keys)?;
-        let arguments = Conversion::new(lua, Version::Resp2).strings(&script.arguments)?;
+        let table = |strings| {
+            watchdog::limit_afterwards(lua, || Conversion::new(lua, Version::Resp2).strings(strings))
+        };
+        let (keys, arguments) = (table(&script.keys)?, table(&script.arguments)?);
         let call = RefCell::new(call);
         let returned = lua.scope(|scope| {
             let raising =
@@ -136,7 +138,8 @@ impl Engine {
             })?;
             self.run.call::<Value>((function, &*script.name, keys, arguments, raising, returning))
         })?;
-        let reply = Conversion::new(lua, host::version()).reply(returned, 0)?;
+        let reply =
+            watchdog::limit_afterwards(lua, || Conversion::new(lua, host::version()).reply(returned, 0))?;
         watchdog::check(lua).map(|()| reply)
     }
 }
@@ -156,7 +159,7 @@ fn command(lua: &Lua, mut values: MultiValue, call: Call<'_>) -> mlua::Result<(R
 }
 
 fn to_script(lua: &Lua, reply: Reply, version: Version) -> mlua::Result<Value> {
-    let value = Conversion::new(lua, version).lua_value(reply)?;
+    let value = watchdog::limit_afterwards(lua, || Conversion::new(lua, version).lua_value(reply))?;
     watchdog::check(lua).map(|()| value)
 }
 

@@ -97,6 +97,15 @@ fn limit_memory(lua: &Lua) -> mlua::Result<()> {
     lua.set_memory_limit(lua.used_memory() + SCRIPT_MEMORY_BYTES_MAX).map(drop)
 }
 
+/// Runs a conversion whose size is bounded and that calls no Lua code, and checks the memory limit afterwards. Under a limit mlua
+/// makes a protected call for each value that it creates, which costs more than the value.
+pub(super) fn limit_afterwards<T>(lua: &Lua, convert: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
+    let limit = lua.set_memory_limit(0)?;
+    let result = convert();
+    lua.set_memory_limit(limit)?;
+    if lua.used_memory() > limit { Err(Abort::Memory.raise()) } else { result }
+}
+
 /// Returns why the script was aborted, if it was.
 pub(super) fn finish() -> Option<Abort> {
     ABORT.take()
