@@ -77,6 +77,8 @@ impl<'r> Calls<'r> {
             ("ping" | "echo", [text]) => Ok(Reply::Value(text.clone())),
             ("ping", _) => Ok(wrong_number("ping")),
             ("readonly" | "readwrite" | "asking", _) => Ok(Reply::Ok),
+            // No node has the writes of the script yet.
+            ("wait", _) => Ok(Reply::Integer(0)),
             ("time", _) => {
                 let ms = draft.now_ms();
                 Ok(Reply::texts([(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()]))
@@ -198,7 +200,7 @@ const READS_ONLY: &str = "Write commands are not allowed from read-only scripts.
 /// The commands that Redis 7.2 does not allow in scripts either.
 const FORBIDDEN_IN_REDIS: &str = "acl auth bgrewriteaof bgsave client config debug discard eval eval_ro evalsha evalsha_ro exec \
     failover fcall fcall_ro function hello latency module monitor multi psubscribe psync punsubscribe quit replconf replicaof reset \
-    role save script shutdown slaveof ssubscribe subscribe sunsubscribe sync unsubscribe unwatch watch";
+    role save script shutdown slaveof ssubscribe subscribe sunsubscribe sync unsubscribe unwatch waitaof watch";
 const NEWER_COMMANDS: &str = "delex delifeq digest hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
     hpexpiretime hpttl hsetex httl msetex vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
     xackdel xdelex";

@@ -15,8 +15,6 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
         "GET, which returns the registers in the format of Redis"),
     ("failover psync replconf replicaof slaveof sync",
         "nothing: every node is a master, and copies go by themselves to the others"),
-    ("wait waitaof",
-        "GRAMME.PUT with W, or GRAMME.CONSISTENCY"),
     ("bgrewriteaof bgsave lastsave save",
         "gramme backup; what is acknowledged is on disk already"),
     ("debug monitor",

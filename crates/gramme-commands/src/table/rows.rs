@@ -264,6 +264,10 @@ pub(super) const ROWS: &[Entry] = &[
         ANSWERS_ALL, Door),
     row("asking", 1, &["fast"], (NONE, FREE), ("cluster", "3.0.0", "Changes nothing: every node answers every key."),
         ANSWERS_ALL, Door),
+    row("wait", 3, &[], (NONE, FREE), ("generic", "3.0.0", "Waits until so many further nodes have the writes of this connection."),
+        CONFIRMS, Door),
+    row("waitaof", 4, &["noscript"], (NONE, FREE), ("generic", "7.2.0", "Waits until so many nodes have the writes of this connection on disk."),
+        CONFIRMS, Door),
     row("role", 1, ALWAYS_FAST, (NONE, FREE), ("server", "2.8.12", "Returns the replication role: a master."), "", Door),
 
     row("publish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Sends a message to the subscribers of a channel at all nodes."),
@@ -309,6 +313,8 @@ const fn row(
 
 const READ: &[&str] = &["readonly"];
 const IN_PARTS: &str = "With more than 65,536 arguments it runs in several atomic parts.";
+const CONFIRMS: &str =
+    "The first copy of a write counts as the master, and the others as replicas; see WAIT.";
 const WAITS: &str = "Waiting clients are served in order only within a node; see Queues.";
 const BITS: &str = "A bitmap is as limited as any value: 8,388,608 bits by default; see Bitmaps.";
 const UNCACHED: &str = "PFCOUNT does not store its result in the value; see HyperLogLogs.";

@@ -9,6 +9,7 @@ mod notifications;
 mod partitions;
 mod scripts;
 mod transactions;
+mod wait;
 
 use crate::cluster::{Cluster, THREE, until};
 use crate::wire::Redis;

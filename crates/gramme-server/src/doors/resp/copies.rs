@@ -120,6 +120,11 @@ pub(super) async fn start(shard: &ShardHandle, args: &[Bytes]) -> Result<Reply, 
     awaited.finished(shard).ok_or_else(|| Box::new(awaited))
 }
 
+/// WAIT or WAITAOF in a transaction, where they do not block.
+pub(super) fn without_waiting(shard: &ShardHandle, args: &[Bytes]) -> Reply {
+    AwaitedCopies::parse(shard, args).map_or_else(|refusal| refusal, |awaited| awaited.reply(shard))
+}
+
 fn parse_waitaof(shard: &ShardHandle, args: &[Bytes]) -> Result<(Counted, i64), Reply> {
     let local = integer(&args[1])?;
     if !(0..=1).contains(&local) {

@@ -64,6 +64,7 @@ pub(super) fn handler(entry: &Entry) -> Option<Handler> {
         "sentinel" => Server(|shard, _, args| Box::pin(sentinel::sentinel(&shard.service, args))),
         "cluster" => Server(|shard, scope, args| Box::pin(cluster::cluster(shard, scope, args))),
         "readonly" | "readwrite" | "asking" => Session(|_, _, _| Reply::Ok),
+        "wait" | "waitaof" => Session(|_, shard, args| super::copies::without_waiting(shard, args)),
         "role" => Session(Client::role),
         "publish" | "spublish" => Publish,
         "subscribe" | "psubscribe" | "ssubscribe" => Session(Client::subscribe),
