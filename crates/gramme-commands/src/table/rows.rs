@@ -280,11 +280,11 @@ pub(super) const ROWS: &[Entry] = &[
         HEARS, Door),
     row("ssubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Listens for messages that SPUBLISH sends."),
         HEARS, Door),
-    row("unsubscribe", -1, LISTENS, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels."),
+    row("unsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels."),
         HEARS, Door),
-    row("punsubscribe", -1, LISTENS, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels that match patterns."),
+    row("punsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels that match patterns."),
         HEARS, Door),
-    row("sunsubscribe", -1, LISTENS, (NONE, FREE), ("pubsub", "7.0.0", "Stops listening to channels of SPUBLISH."),
+    row("sunsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "7.0.0", "Stops listening to channels of SPUBLISH."),
         HEARS, Door),
     row("pubsub", -2, &["pubsub", "loading", "stale"], (NONE, Needs::Arguments), ("pubsub", "2.8.0", "Tells who has subscribed to what, at all nodes."),
         "CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB, of all nodes that answer within 100 ms.", Door),
@@ -336,6 +336,7 @@ const ALWAYS_FAST: &[&str] = &["loading", "stale", "fast"];
 const BEFORE_AUTH: &[&str] = &["noscript", "loading", "stale", "fast", "no_auth"];
 
 const LISTENS: &[&str] = &["pubsub", "noscript", "loading", "stale", "no_multi"];
+const UNSUBSCRIBES: &[&str] = &["pubsub", "noscript", "loading", "stale"];
 const QUEUES: &[&str] = &["noscript", "loading", "stale", "fast"];
 
 const FREE: Needs = Needs::Nothing;

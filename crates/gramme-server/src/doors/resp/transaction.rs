@@ -48,7 +48,7 @@ impl Queue {
         let bytes = self.bytes + args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
         // CLIENT REPLY would leave holes in the reply of EXEC.
         let mutes = entry.name == "client" && args[1].eq_ignore_ascii_case(b"reply");
-        let refusal = if entry.is_alone() && !entry.name.ends_with("unsubscribe") || mutes {
+        let refusal = if entry.is_alone() || mutes {
             Reply::err("Command not allowed inside a transaction")
         } else if let Some(unknown) = bad_subcommand(entry, args) {
             unknown

@@ -122,7 +122,7 @@ impl Session {
 
     /// Returns the error for a command that a client cannot use now, since it could not tell the answer from messages.
     pub(super) fn refuse_listener(&self, entry: &Entry) -> Option<Reply> {
-        let is_allowed = entry.is_of("pubsub") && entry.is_alone() || AMONG_MESSAGES.contains(&entry.name);
+        let is_allowed = entry.name.ends_with("subscribe") || AMONG_MESSAGES.contains(&entry.name);
         (self.listens() && !is_allowed).then(|| {
             Reply::err(format_args!(
                 "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
