@@ -18,6 +18,7 @@ pub use change::{Change, Expires, Over, Sum, new_sibling};
 use gramme_core::Key;
 use gramme_core::gossip::level::NUMBERS_FROM;
 use gramme_core::record::Sibling;
+use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 pub(crate) use members::ReliesOn;
 use std::cell::Cell;
@@ -37,7 +38,7 @@ pub trait Source {
     }
 
     /// Returns how many clients would get a message of this channel; `None` if scripts cannot publish.
-    fn subscribers(&mut self, _channel: &Bytes) -> Option<u64> {
+    fn subscribers(&mut self, _subject: Subject, _channel: &Bytes) -> Option<u64> {
         None
     }
 }
@@ -51,6 +52,9 @@ pub enum Interrupt {
     ScriptLimit,
 }
 
+/// The kind of a channel, its name, and a message for it.
+pub(crate) type Published = (Subject, Bytes, Bytes);
+
 pub struct Draft<'s> {
     source: &'s mut dyn Source,
     /// What the keys held before the commands.
@@ -58,8 +62,8 @@ pub struct Draft<'s> {
     /// The keys that the source lacked.
     lacking: BTreeSet<Key>,
     changes: BTreeMap<Key, Change>,
-    /// What scripts have published: channels and messages.
-    messages: Vec<(Bytes, Bytes)>,
+    /// What scripts have published.
+    messages: Vec<Published>,
     events: events::Events,
     checkpoints: Vec<Checkpoint>,
     pending: Pending,
@@ -172,15 +176,15 @@ impl<'s> Draft<'s> {
     }
 
     /// Keeps a script's message until its writes are stored. Returns the number of subscribers; `None` if scripts cannot publish.
-    pub(crate) fn publish(&mut self, channel: &Bytes, message: &Bytes) -> Option<u64> {
-        let subscribers = self.source.subscribers(channel)?;
+    pub(crate) fn publish(&mut self, subject: Subject, channel: &Bytes, message: &Bytes) -> Option<u64> {
+        let subscribers = self.source.subscribers(subject, channel)?;
         self.charge_message(channel.len() + message.len());
-        self.messages.push((channel.clone(), message.clone()));
+        self.messages.push((subject, channel.clone(), message.clone()));
         Some(subscribers)
     }
 
     /// Returns what the commands have changed under locks, and what they have published.
-    pub(crate) fn finish(self) -> (BTreeMap<Key, Change>, Vec<(Bytes, Bytes)>) {
+    pub(crate) fn finish(self) -> (BTreeMap<Key, Change>, Vec<Published>) {
         (self.changes, self.messages)
     }
 

@@ -16,6 +16,7 @@ use gramme_core::collection::{self, To, elements_of};
 use gramme_core::limits::ROUND_OUTPUT_BYTES;
 use gramme_core::notifications::{Event, Flags};
 use gramme_core::{Content, Key, Sibling};
+use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{End, Grant, Ran, Refused, Taken};
 use gramme_wire::{Failure, Reason};
@@ -50,7 +51,7 @@ pub struct Executed {
     /// The keys that were looked up outside, with what was found.
     pub looked_up: BTreeMap<Key, Grant>,
     /// What scripts have published: channels and messages.
-    pub messages: Vec<(Bytes, Bytes)>,
+    pub messages: Vec<(Subject, Bytes, Bytes)>,
     /// The keyspace notifications of the changes; `None` if none are wanted. Those of other keys are among the messages.
     pub events: Option<BTreeMap<Key, Vec<Event>>>,
 }
@@ -102,7 +103,8 @@ pub async fn execute(
     let (flags, mut events) = (conditions.notifications, draft.take_events());
     let (changes, mut messages) = draft.finish();
     for (key, events) in events.extract_if(.., |key, _| !changes.contains_key(key)) {
-        messages.extend(events.into_iter().flat_map(|event| flags.messages(&key, event)));
+        let notifications = events.into_iter().flat_map(|event| flags.messages(&key, event));
+        messages.extend(notifications.map(|(channel, message)| (Subject::Channel, channel, message)));
     }
     let events = flags.is_on().then_some(events);
     Executed { outcomes, changes, transaction_keys, looked_up: values.into_looked_up(), messages, events }

@@ -17,6 +17,7 @@ use gramme_core::locks::Address;
 use gramme_core::notifications::Notifications;
 use gramme_core::{Layout, NodeId};
 use gramme_storage::AnyEngine;
+use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::Transact;
 use gramme_wire::{Digest, Message, TreeRoot};
 use std::cell::{RefCell, RefMut};
@@ -264,13 +265,13 @@ impl Env {
     }
 
     /// See [`Runtime::publish`].
-    pub fn publish(&self, channel: &Bytes, message: &Bytes) {
-        self.runtime.publish(channel, message);
+    pub fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) {
+        self.runtime.publish(subject, channel, message);
     }
 
     /// See [`Runtime::subscribers`].
-    pub fn subscribers(&self, channel: &Bytes) -> u64 {
-        self.runtime.subscribers(channel)
+    pub fn subscribers(&self, subject: Subject, channel: &Bytes) -> u64 {
+        self.runtime.subscribers(subject, channel)
     }
 
     /// See [`Runtime::engine`].
@@ -367,10 +368,10 @@ pub trait Runtime: 'static {
     }
 
     /// Sends a script's message or a keyspace notification to the subscribers of a channel at all nodes.
-    fn publish(&self, _channel: &Bytes, _message: &Bytes) {}
+    fn publish(&self, _subject: Subject, _channel: &Bytes, _message: &Bytes) {}
 
     /// Returns how many clients of this node would get a message of this channel.
-    fn subscribers(&self, _channel: &Bytes) -> u64 {
+    fn subscribers(&self, _subject: Subject, _channel: &Bytes) -> u64 {
         0
     }
 

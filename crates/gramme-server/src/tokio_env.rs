@@ -20,6 +20,7 @@ use gramme_node::env::Task;
 use gramme_node::{Accounts, Event, Fact, Memory, Mono, Probe, Ring, Runtime};
 use gramme_storage::AnyEngine;
 use gramme_wire::Message;
+use gramme_wire::pubsub::Subject;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -141,12 +142,12 @@ impl Runtime for TokioEnv {
         self.script_ms
     }
 
-    fn publish(&self, channel: &Bytes, message: &Bytes) {
-        self.relay.publish_for_script(channel, message);
+    fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) {
+        self.relay.publish_for_script(subject, channel, message);
     }
 
-    fn subscribers(&self, channel: &Bytes) -> u64 {
-        self.cluster.channels.receivers(channel)
+    fn subscribers(&self, subject: Subject, channel: &Bytes) -> u64 {
+        self.cluster.channels.receivers(subject, channel)
     }
 
     fn engine(&self) -> &dyn AnyEngine {

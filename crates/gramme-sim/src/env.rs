@@ -13,6 +13,7 @@ use gramme_node::env::Task;
 use gramme_node::{Event, Fact, Mono, Probe, Runtime};
 use gramme_storage::AnyEngine;
 use gramme_wire::Message;
+use gramme_wire::pubsub::Subject;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -120,7 +121,7 @@ impl Runtime for SimEnv {
         armed::exempt(|| std::thread::Builder::new().spawn(work)).expect("the system has a thread to spare");
     }
 
-    fn publish(&self, channel: &Bytes, message: &Bytes) {
+    fn publish(&self, _: Subject, channel: &Bytes, message: &Bytes) {
         let (channel, message) = (String::from_utf8_lossy(channel), String::from_utf8_lossy(message));
         self.world.published.borrow_mut().push(format!("{channel} {message}"));
     }

@@ -28,7 +28,7 @@ impl Outside for EmptyKeys {
         Ok(grant(None))
     }
 
-    fn subscribers(&mut self, _: &Bytes) -> u64 {
+    fn subscribers(&mut self, _: Subject, _: &Bytes) -> u64 {
         2
     }
 }
@@ -199,7 +199,7 @@ fn an_aborted_script_writes_and_publishes_nothing() {
     assert!(
         matches!(&ran(&executed, 1).replies[..], [Reply::Error(text)] if text.contains("changed nothing"))
     );
-    assert_eq!(executed.messages, [("c".into(), "kept".into())]);
+    assert_eq!(executed.messages, [(Subject::Channel, "c".into(), "kept".into())]);
     assert_eq!(changed(&executed), []);
     // A message needs the door's claim, as a write does.
     assert_eq!([0, 1].map(|run| finished(&executed, run).writers.len()), [1, 0]);

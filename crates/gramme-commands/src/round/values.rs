@@ -6,6 +6,7 @@ use bytes::Bytes;
 use gramme_core::locks::Address;
 use gramme_core::{Key, Sibling};
 use gramme_wire::Failure;
+use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Grant, Watched};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ pub trait Outside {
     fn look_up(&mut self, key: &Key) -> Result<Grant, Box<Failure>>;
 
     /// Returns how many clients of the executor's node would get a message of this channel.
-    fn subscribers(&mut self, channel: &Bytes) -> u64;
+    fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64;
 }
 
 pub(super) struct Values<'v> {
@@ -90,7 +91,7 @@ impl Source for &Values<'_> {
         false
     }
 
-    fn subscribers(&mut self, channel: &Bytes) -> Option<u64> {
-        Some(self.outside.borrow_mut().subscribers(channel))
+    fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> Option<u64> {
+        Some(self.outside.borrow_mut().subscribers(subject, channel))
     }
 }

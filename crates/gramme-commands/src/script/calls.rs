@@ -10,6 +10,7 @@ use crate::{Draft, Exceeded, Interrupt, KeyCommand, word};
 use bytes::Bytes;
 use gramme_core::Key;
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 pub use queries::{Query, scan_page};
 use std::rc::Rc;
@@ -83,7 +84,7 @@ impl<'r> Calls<'r> {
                 let ms = draft.now_ms();
                 Ok(Reply::texts([(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()]))
             }
-            ("publish", [channel, message]) => self.publish(draft, entry.name, channel, message),
+            ("publish" | "spublish", [channel, message]) => self.publish(draft, entry.name, channel, message),
             ("keys" | "scan" | "dbsize" | "randomkey", _) if self.rules.declared_only.is_some() => {
                 Err(Abort::UndeclaredKey)
             }
@@ -162,7 +163,8 @@ impl<'r> Calls<'r> {
         if !draft.may_publish {
             return Err(failed(name, "the user needs the permission to publish on all channels"));
         }
-        let subscribers = draft.publish(channel, message);
+        let subject = if name == "publish" { Subject::Channel } else { Subject::ShardChannel };
+        let subscribers = draft.publish(subject, channel, message);
         subscribers.map_or_else(|| refuse(name), |count| Ok(Reply::Integer(count as i64)))
     }
 }

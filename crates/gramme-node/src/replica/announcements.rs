@@ -8,6 +8,7 @@ use gramme_core::bucket::Mode;
 use gramme_core::collection::{Edits, Kind, To};
 use gramme_core::notifications::{Event, database_of};
 use gramme_core::{Key, Record};
+use gramme_wire::pubsub::Subject;
 use gramme_wire::{Op, Put};
 use std::cell::RefCell;
 use std::collections::btree_map::Entry;
@@ -52,7 +53,7 @@ impl Drop for Announcement {
             line.waiting.pop_front();
             line.sent += 1;
             let messages = events.into_iter().flat_map(|event| flags.messages(&self.key, event));
-            messages.for_each(|(channel, message)| self.env.publish(&channel, &message));
+            messages.for_each(|(channel, message)| self.env.publish(Subject::Channel, &channel, &message));
         }
         if line.waiting.is_empty() {
             entry.remove();

@@ -66,8 +66,8 @@ impl Relay {
     }
 
     /// Sends a script's message or a keyspace notification to all nodes, without waiting for their answers.
-    pub(crate) fn publish_for_script(&self, channel: &Bytes, message: &Bytes) {
-        let (subject, channel, message) = (Subject::Channel, channel.clone(), message.clone());
+    pub(crate) fn publish_for_script(&self, subject: Subject, channel: &Bytes, message: &Bytes) {
+        let (channel, message) = (channel.clone(), message.clone());
         self.cluster.channels.publish_relayed(subject, &channel, &message);
         // No question has the number 0.
         self.links.tell_all(&PubSub::Publish { number: 0, subject, channel, message });

@@ -63,7 +63,8 @@ impl Round {
                 _ = earlier.await;
             }
             let messages = executed.messages.iter().filter(|_| result.is_ok());
-            messages.for_each(|(channel, message)| self.node.0.env.publish(channel, message));
+            messages
+                .for_each(|(subject, channel, message)| self.node.0.env.publish(*subject, channel, message));
         }
         let is_shared = self.jobs.len() > 1;
         if let (Ok(receipts), true) = (&mut result, is_shared) {

@@ -9,6 +9,7 @@ use gramme_commands::script;
 use gramme_core::Key;
 use gramme_core::limits::{COMMAND_VISITS_MAX, SCAN_TURN_US, SHARD_SCRIPT_MS, SHARD_VISITS_MAX};
 use gramme_wire::Failure;
+use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Grant, Read};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -64,7 +65,7 @@ impl Outside for Guesses<'_> {
         Ok(own.map_or_else(empty_grant, |(stored, _)| grant_of(stored.record(), Read::Value, now_ms)))
     }
 
-    fn subscribers(&mut self, channel: &Bytes) -> u64 {
-        self.0.0.env.subscribers(channel)
+    fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64 {
+        self.0.0.env.subscribers(subject, channel)
     }
 }

@@ -12,6 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use gramme_commands::round::{Conditions, Executed, Outside, Program, execute};
 use gramme_core::Key;
+use gramme_wire::pubsub::Subject;
 use gramme_wire::transact::{Grant, Read};
 use gramme_wire::{Failure, Reason};
 use std::pin::pin;
@@ -22,7 +23,7 @@ use tokio::sync::oneshot;
 /// What the thread says to its shard.
 enum Call {
     Lock(Key, oneshot::Sender<Result<Grant, Box<Failure>>>),
-    Subscribers(Bytes, oneshot::Sender<u64>),
+    Subscribers(Subject, Bytes, oneshot::Sender<u64>),
     Done(Box<Executed>),
 }
 
@@ -42,8 +43,8 @@ impl Round {
         loop {
             match self.next_call(&mut calls).await? {
                 Some(Call::Done(executed)) => return Ok(*executed),
-                Some(Call::Subscribers(channel, answer)) => {
-                    _ = answer.send(self.node.0.env.subscribers(&channel))
+                Some(Call::Subscribers(subject, channel, answer)) => {
+                    _ = answer.send(self.node.0.env.subscribers(subject, &channel))
                 }
                 Some(Call::Lock(key, answer)) => {
                     if !self.attempt.locks.contains_key(&key) {
@@ -102,8 +103,8 @@ impl Outside for Shard {
         grant.unwrap_or_else(|| Err(Box::new(Failure::not_applied(Reason::Locked))))
     }
 
-    fn subscribers(&mut self, channel: &Bytes) -> u64 {
-        self.call(|answer| Call::Subscribers(channel.clone(), answer)).unwrap_or_default()
+    fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64 {
+        self.call(|answer| Call::Subscribers(subject, channel.clone(), answer)).unwrap_or_default()
     }
 }
 

@@ -147,12 +147,12 @@ impl Channels {
     }
 
     /// Returns how many clients of this node would get a message of this channel.
-    pub(crate) fn receivers(&self, channel: &Bytes) -> u64 {
+    pub(crate) fn receivers(&self, subject: Subject, channel: &Bytes) -> u64 {
         let all = self.lock();
-        let patterns = all.names[Subject::Pattern as usize].values();
+        let patterns = all.names[Subject::Pattern as usize].values().filter(|_| subject == Subject::Channel);
         let matching = patterns
             .filter(|subscribed| subscribed.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel)));
-        let exact = all.names[Subject::Channel as usize].get(channel);
+        let exact = all.names[subject as usize].get(channel);
         matching.chain(exact).map(|subscribed| subscribed.clients.len() as u64).sum()
     }
 

@@ -26,6 +26,8 @@ fn a_script_reaches_the_subscribers_of_other_nodes() {
         assert_eq!(eval(&mut redis, script), "+PONG");
         assert_eq!(plain.hear(), format!("[message news {number}]"));
     }
+    eval(&mut redis, "redis.call('spublish', 'news', 'sharded') redis.call('publish', 'news', 'plain')");
+    assert_eq!([sharded.hear(), plain.hear()], ["[smessage news sharded]", "[message news plain]"]);
     assert_eq!(
         eval(&mut redis, "return redis.call('info', 'server'):match('redis_version:(%d+%.%d+)')"),
         "7.2"
