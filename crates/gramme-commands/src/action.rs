@@ -114,7 +114,7 @@ impl KeyCommand {
         };
         Some(parse(args).and_then(|action| {
             let keys = entry.keys_among(args).map(key).collect::<Result<_, _>>()?;
-            let events = Rule::of(entry, args, &action);
+            let events = Rule::for_command(entry, args, &action);
             Ok(KeyCommand { keys, action, events, wants_strings: matches!(entry.run, Run::Strings(_)) })
         }))
     }

@@ -46,8 +46,8 @@ pub trait Source {
 /// What a command needs before its reply counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Interrupt {
-    /// A script has called KEYS with this pattern.
-    NeedsListing(Bytes),
+    /// A script has called a command that only a door can answer, such as SCAN. This is the encoded query.
+    NeedsQuery(Bytes),
     /// A script has used up its time or its visits. Unless it can run again with more, its reply stands.
     ScriptLimit,
 }
@@ -69,8 +69,8 @@ pub struct Draft<'s> {
     pending: Pending,
     pub budget: Budget,
     pub script_limits: script::Limits,
-    /// The replies of KEYS for scripts, by pattern.
-    pub listings: Vec<(Bytes, Reply)>,
+    /// The door's replies to the queries of scripts.
+    pub query_replies: Vec<(Bytes, Reply)>,
     /// Whether the user of a script may publish.
     pub(crate) may_publish: bool,
     /// The time to live that the bucket gives to new values.
@@ -103,7 +103,7 @@ impl<'s> Draft<'s> {
             pending: Pending::default(),
             budget: Budget::default(),
             script_limits,
-            listings: Vec::new(),
+            query_replies: Vec::new(),
             may_publish: true,
             ttl_ms: 0,
             level: NUMBERS_FROM,

@@ -1,4 +1,4 @@
-//! Which keyspace notifications each command causes, as in Redis 7.2. A new command that writes needs a line in [`Rule::of`].
+//! Which keyspace notifications each command causes, as in Redis 7.2. A new command that writes needs a line in [`Rule::for_command`].
 //!
 //! A rule looks at the command's keys before and after it has run. `new` and the `del` of a collection that has lost its last
 //! element follow from that too.
@@ -54,7 +54,7 @@ pub(crate) struct Effect {
 
 impl Rule {
     /// `args` have been checked, and have resulted in `action`.
-    pub(crate) fn of(entry: &Entry, args: &[Bytes], action: &Action) -> Rule {
+    pub(crate) fn for_command(entry: &Entry, args: &[Bytes], action: &Action) -> Rule {
         use Rule::{Lifetime, ReadsAndWrites, Stores, Writes};
         match action {
             Action::Get => return Rule::Reads,

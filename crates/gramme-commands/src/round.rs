@@ -212,7 +212,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
                 let sent = &run.commands[position];
                 draft.ttl_ms = self.conditions.settings[&sent.database].ttl_ms;
                 draft.level = run.level;
-                draft.listings.clone_from(&sent.listings);
+                draft.query_replies.clone_from(&sent.query_replies);
                 draft.may_publish = sent.may_publish;
                 draft.run(command, seed_of(run.seed, position))
             }
@@ -222,8 +222,8 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
             return Err(Stop::Failed(failure));
         }
         match (interrupt, exceeded) {
-            (Some(Interrupt::NeedsListing(pattern)), _) => {
-                Err(Stop::Ended(End::NeedsListing(position as u32, pattern)))
+            (Some(Interrupt::NeedsQuery(query)), _) => {
+                Err(Stop::Ended(End::NeedsQuery(position as u32, query)))
             }
             (Some(Interrupt::ScriptLimit), _) | (_, Some(Exceeded::Visits(_)))
                 if !self.conditions.are_limits_final =>

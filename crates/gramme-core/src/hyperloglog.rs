@@ -75,7 +75,7 @@ impl HyperLogLog {
         if union.has_dense_member {
             self.make_dense()?;
         }
-        let own = Union::of(self)?;
+        let own = Union::new(self)?;
         for (index, (&rank, &before)) in union.ranks.iter().zip(&own.ranks).enumerate() {
             if rank > before {
                 self.raise(index, rank)?;
@@ -87,7 +87,7 @@ impl HyperLogLog {
 
     fn make_dense(&mut self) -> Result<(), Corrupt> {
         if !self.is_dense() {
-            let registers = Union::of(self)?;
+            let registers = Union::new(self)?;
             self.0.truncate(HEADER_BYTES);
             self.0[ENCODING] = DENSE;
             self.0.reserve_exact(DENSE_BYTES - HEADER_BYTES);
@@ -110,7 +110,7 @@ impl Default for Union {
 }
 
 impl Union {
-    pub fn of(member: &HyperLogLog) -> Result<Union, Corrupt> {
+    pub fn new(member: &HyperLogLog) -> Result<Union, Corrupt> {
         let mut union = Union::default();
         union.add(member)?;
         Ok(union)

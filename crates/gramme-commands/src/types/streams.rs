@@ -52,9 +52,9 @@ fn require_level(draft: &Draft<'_>) -> Result<(), Reply> {
     ))
 }
 
-fn blocking(patience: Option<Option<Duration>>, read: Action) -> Action {
-    match patience {
-        Some(patience) => Action::Wait(patience, Box::new(read)),
+fn blocking(timeout: Option<Option<Duration>>, read: Action) -> Action {
+    match timeout {
+        Some(timeout) => Action::Wait(timeout, Box::new(read)),
         None => read,
     }
 }
@@ -309,7 +309,7 @@ fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Resul
 /// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: answers the entries behind these ids. `$` is the last one;
 /// the door replaces it before a client blocks.
 pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
-    let Asked { keys, ids, most, patience, .. } = options::streams(&args[1..], false)?;
+    let Asked { keys, ids, most, timeout, .. } = options::streams(&args[1..], false)?;
     let after = |text: &Bytes| match &text[..] {
         b"$" => Ok(None),
         b">" => Err(Reply::err(
@@ -333,7 +333,7 @@ pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
         }
         Ok(if found.is_empty() { Reply::NoArray } else { Reply::ByKey(found) })
     });
-    Ok(blocking(patience, read))
+    Ok(blocking(timeout, read))
 }
 
 /// Numbers stay exact in a double for half a billion entries of one millisecond.

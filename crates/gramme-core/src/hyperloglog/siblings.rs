@@ -22,7 +22,7 @@ struct History {
 }
 
 impl History {
-    fn of(sibling: &Sibling) -> History {
+    fn stored_in(sibling: &Sibling) -> History {
         let stored = sibling.meta(NAME).and_then(|bytes| History::read(bytes).ok());
         stored.unwrap_or(History { replaced: sibling.stamp, ttl_changed_ms: sibling.stamp.ms() })
     }
@@ -54,9 +54,9 @@ struct Merged<'r> {
 }
 
 impl<'r> Merged<'r> {
-    fn of(siblings: impl Iterator<Item = &'r Sibling> + Clone) -> Merged<'r> {
+    fn new(siblings: impl Iterator<Item = &'r Sibling> + Clone) -> Merged<'r> {
         let replaced =
-            siblings.clone().map(|sibling| History::of(sibling).replaced).max().unwrap_or_default();
+            siblings.clone().map(|sibling| History::stored_in(sibling).replaced).max().unwrap_or_default();
         let mut parts: Vec<&Sibling> =
             siblings.filter(|sibling| sibling.stamp >= replaced && may_be_hyperloglog(sibling)).collect();
         // What had expired before the last addition must not return in a key that has begun anew.
@@ -64,10 +64,14 @@ impl<'r> Merged<'r> {
         parts.retain(|part| !part.expired(last_ms));
         // If a replacement stands beside an addition that builds on it, an EXPIRE or a PERSIST has written it again.
         let precedence = |part: &Sibling| {
-            (History::of(part).ttl_changed_ms, !has_history(part), part.expires_ms().unwrap_or(u64::MAX))
+            (
+                History::stored_in(part).ttl_changed_ms,
+                !has_history(part),
+                part.expires_ms().unwrap_or(u64::MAX),
+            )
         };
         let (ttl_changed_ms, expiry) = (parts.iter().max_by_key(|part| precedence(part)))
-            .map_or((0, 0), |part| (History::of(part).ttl_changed_ms, part.expires_ms().unwrap_or(0)));
+            .map_or((0, 0), |part| (History::stored_in(part).ttl_changed_ms, part.expires_ms().unwrap_or(0)));
         Merged { parts, history: History { replaced, ttl_changed_ms }, expiry }
     }
 
@@ -77,7 +81,7 @@ impl<'r> Merged<'r> {
             return None;
         }
         let last = record.last_written()?;
-        let merged = Merged::of(record.siblings().iter());
+        let merged = Merged::new(record.siblings().iter());
         let is_needed = match has_history(last) {
             true => !merged.parts.is_empty(),
             false => may_be_hyperloglog(last) && merged.parts.iter().any(|part| has_history(part)),
@@ -119,7 +123,7 @@ pub fn continues(record: &Record, value: &[u8]) -> bool {
 /// the siblings that `seen` covers, and it must replace only these.
 pub fn write(record: &Record, seen: &Clock, sibling: &mut Sibling, sets_ttl: bool, now_ms: u64) {
     let Merged { mut history, mut expiry, .. } =
-        Merged::of(record.siblings().iter().filter(|earlier| seen.covers(earlier.dot)));
+        Merged::new(record.siblings().iter().filter(|earlier| seen.covers(earlier.dot)));
     if (1..=now_ms).contains(&expiry) && !sets_ttl {
         (history.ttl_changed_ms, expiry) = (0, 0);
     }
@@ -132,7 +136,7 @@ pub fn write(record: &Record, seen: &Clock, sibling: &mut Sibling, sets_ttl: boo
 /// Completes the tombstone that takes the place of an expired HyperLogLog. Unlike a DEL it is no replacement, because another home
 /// may have extended the time to live.
 pub fn bury(record: &Record, tombstone: &mut Sibling) {
-    Merged::of(record.siblings().iter()).history.store_in(tombstone);
+    Merged::new(record.siblings().iter()).history.store_in(tombstone);
 }
 
 /// Returns when the union of a record's siblings expires; `None` if readers get no union.

@@ -30,7 +30,7 @@ impl Home {
 
     fn elements(&self, now_ms: u64) -> Vec<usize> {
         let Some(shown) = self.shown(now_ms) else { return Vec::new() };
-        let union = Union::of(&parse(&shown)).expect("sound registers");
+        let union = Union::new(&parse(&shown)).expect("sound registers");
         (0..REGISTERS).filter(|&index| union.ranks()[index] > 0).collect()
     }
 
@@ -242,7 +242,7 @@ proptest! {
             prop_assert_eq!(value.raise(index, rank), Ok(rank > ranks[index]));
             ranks[index] = rank.max(ranks[index]);
         }
-        let union = Union::of(&value).expect("sound registers");
+        let union = Union::new(&value).expect("sound registers");
         prop_assert_eq!(union.ranks(), ranks);
     }
 
@@ -250,8 +250,8 @@ proptest! {
     fn a_raise_leaves_any_sparse_bytes_as_sound_as_they_were(body: Vec<u8>, index in 0..REGISTERS, rank in 1..64_u8) {
         let bytes = [&HyperLogLog::default().into_bytes()[..16], &body].concat();
         let mut value = HyperLogLog::parse(&bytes).expect("a header");
-        let before = Union::of(&value).err();
-        let after = value.raise(index, rank).and_then(|_| Union::of(&value)).err();
+        let before = Union::new(&value).err();
+        let after = value.raise(index, rank).and_then(|_| Union::new(&value)).err();
         prop_assert_eq!(after, before);
         prop_assert!(!body.is_empty() || after == Some(Corrupt));
     }

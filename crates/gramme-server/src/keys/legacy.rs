@@ -47,8 +47,8 @@ pub(crate) struct Committed {
     pub(crate) answers: Vec<Result<Reply, Box<Failure>>>,
     /// The keys that may have changed.
     pub(crate) changed: Vec<Key>,
-    /// The pattern for which a script needs the reply of KEYS.
-    wanted_listing: Option<Bytes>,
+    /// The query to which a script needs the door's reply.
+    wanted_query: Option<Bytes>,
 }
 
 /// The keys that were read, as they are at one time.
@@ -61,14 +61,14 @@ impl Source for Snapshot<'_> {
     }
 }
 
-/// Runs one command over the keys of a bucket. Returns its reply, or the pattern for which a script lacks a listing.
+/// Runs one command over the keys of a bucket. Returns its reply, or the query that a script needs answered first.
 pub(crate) async fn commit_one(
     client: &KeyClient<'_>,
     command: &KeyCommand,
-    listings: &[(Bytes, Reply)],
+    query_replies: &[(Bytes, Reply)],
 ) -> Result<Result<Reply, Bytes>, Box<Failure>> {
-    match commit(client, &[command], Found::new(), &|_| false, 0, Some(listings)).await {
-        Ok(Committed { wanted_listing: Some(pattern), .. }) => Ok(Err(pattern)),
+    match commit(client, &[command], Found::new(), &|_| false, 0, Some(query_replies)).await {
+        Ok(Committed { wanted_query: Some(query), .. }) => Ok(Err(query)),
         Ok(mut committed) => {
             committed.answers.pop().unwrap_or_else(|| Err(busy(Outcome::NotApplied))).map(Ok)
         }
@@ -85,7 +85,7 @@ pub(crate) async fn commit(
     found: Found,
     is_watched: &dyn Fn(&Key) -> bool,
     replied: usize,
-    listings: Option<&[(Bytes, Reply)]>,
+    query_replies: Option<&[(Bytes, Reply)]>,
 ) -> Result<Committed, Refusal> {
     let seed = client.shard.random.word();
     let settings = bucket_of(commands).map(|bucket| client.shard.node.settings(bucket));
@@ -117,7 +117,7 @@ pub(crate) async fn commit(
         let mut snapshot = Snapshot(&work.found, now_ms);
         let mut draft = Draft::new(&mut snapshot, now_ms, SCRIPT_LIMITS);
         work.found.keys().for_each(|key| _ = draft.load(key));
-        (draft.ttl_ms, draft.listings) = (ttl_ms, listings.unwrap_or_default().to_vec());
+        (draft.ttl_ms, draft.query_replies) = (ttl_ms, query_replies.unwrap_or_default().to_vec());
         draft.budget = Budget::new(client.shard.service.memory.budget.buffer_bytes(usize::MAX), replied);
         let mut answers = Vec::with_capacity(commands.len());
         let mut turn = (commands.len() > 1).then(Turn::begin);
@@ -134,8 +134,8 @@ pub(crate) async fn commit(
                 turn.step().await;
             }
         }
-        let wanted_listing = match draft.take_interrupt() {
-            Some(Interrupt::NeedsListing(pattern)) => Some(pattern),
+        let wanted_query = match draft.take_interrupt() {
+            Some(Interrupt::NeedsQuery(query)) => Some(query),
             _ => None,
         };
         unread = match draft.into_changes() {
@@ -171,7 +171,7 @@ pub(crate) async fn commit(
                 .map(|(reply, command)| work.outcome(command, reply))
                 .collect();
             let changed = work.written.into_keys().chain(work.failed.into_keys()).collect();
-            return Ok(Committed { answers, changed, wanted_listing });
+            return Ok(Committed { answers, changed, wanted_query });
         }
     }
     if discoveries == ATTEMPTS_MAX {

@@ -118,7 +118,7 @@ impl Relay {
         self.ask_within(PATIENCE, question).await
     }
 
-    async fn ask_within(&self, patience: Duration, question: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
+    async fn ask_within(&self, limit: Duration, question: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
         let number = self.last.get() + 1;
         self.last.set(number);
         let mut missing = self.links.tell_all(&question(number));
@@ -130,7 +130,7 @@ impl Relay {
         let asked = Question { missing, answers: Vec::new(), done: Some(done) };
         self.open.borrow_mut().insert(number, asked);
         // What has come by then counts, whether or not all have answered.
-        let _ = timeout(patience, all_answered).await;
+        let _ = timeout(limit, all_answered).await;
         let Some(asked) = self.open.borrow_mut().remove(&number) else { return Vec::new() };
         self.silent.borrow_mut().extend(asked.missing);
         asked.answers

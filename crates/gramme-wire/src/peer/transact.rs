@@ -51,7 +51,7 @@ enums! {
         15 => Recovered { clock, terms },
         16 => Busy { ms },
     }
-    End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsListing(position, pattern), }
+    End { 0 => Complete, 1 => Aborted, 2 => Paused, 3 => NeedsScripts, 4 => NeedsQuery(position, query), }
     Insist { 0 => No, 1 => IfFit, 2 => Always, }
     Read { 0 => Nothing, 1 => Presence, 2 => Value, }
     Refused { 0 => All, 1 => Growth, 2 => Additions, }
@@ -65,13 +65,13 @@ impl Field for Command {
         self.script.write(w);
         self.declared_only.write(w);
         self.may_publish.write(w);
-        self.listings.write(w);
+        self.query_replies.write(w);
     }
 
     fn read(r: &mut Source<'_>) -> Result<Command, WireError> {
         let (database, words, script) = Field::read(r)?;
-        let (declared_only, may_publish, listings) = Field::read(r)?;
-        let command = Command { database, words, script, declared_only, may_publish, listings };
+        let (declared_only, may_publish, query_replies) = Field::read(r)?;
+        let command = Command { database, words, script, declared_only, may_publish, query_replies };
         let is_sound = usize::from(command.database) < DATABASES && !command.words.is_empty();
         if is_sound { Ok(command) } else { Err(WireError::Malformed) }
     }

@@ -46,8 +46,8 @@ pub struct Command {
     pub declared_only: bool,
     /// Whether a script may publish on any channel. Otherwise it may on none.
     pub may_publish: bool,
-    /// The replies of KEYS for a script, by pattern.
-    pub listings: Vec<(Bytes, Reply)>,
+    /// The door's replies to a script's queries, such as SCAN.
+    pub query_replies: Vec<(Bytes, Reply)>,
 }
 
 /// What a client saw of a key that it watches.
@@ -80,8 +80,8 @@ pub enum End {
     Paused,
     /// The executor lacks the text of a script.
     NeedsScripts,
-    /// The script at this position needs the reply of KEYS for a pattern.
-    NeedsListing(u32, Bytes),
+    /// The script at this position needs the door's reply to a query.
+    NeedsQuery(u32, Bytes),
 }
 
 /// Elements that leave a collection for a client that has waited for them, each with its name and its value.
@@ -128,7 +128,7 @@ impl Command {
             script: None,
             declared_only: false,
             may_publish: true,
-            listings: Vec::new(),
+            query_replies: Vec::new(),
         }
     }
 

@@ -98,7 +98,7 @@ impl Calls<'_> {
                 option("type").map(word),
             );
             let this = self.query("scan", arguments);
-            let pages = draft.listings.iter().filter(|(query, _)| this.is_same_scan(query));
+            let pages = draft.query_replies.iter().filter(|(query, _)| this.is_same_scan(query));
             let listed = pages.filter_map(|(_, page)| scan_page(page)).flat_map(|(_, names)| names);
             listed.filter_map(key_name).for_each(|name| _ = written.remove(name));
             names.extend(written.into_iter().map(Reply::Value));
@@ -167,11 +167,11 @@ impl Calls<'_> {
 /// Returns the door's answer. Without one, it ends the run so that the door can get it.
 fn answer(draft: &mut Draft<'_>, name: &str, query: Query) -> Result<Reply, Abort> {
     let query = query.encode();
-    if let Some((_, reply)) = draft.listings.iter().find(|(answered, _)| *answered == query) {
+    if let Some((_, reply)) = draft.query_replies.iter().find(|(answered, _)| *answered == query) {
         return abort_if_unsupported(name, reply.clone());
     }
-    if draft.listings.len() < SCRIPT_QUERIES_MAX {
-        draft.interrupt(Interrupt::NeedsListing(query));
+    if draft.query_replies.len() < SCRIPT_QUERIES_MAX {
+        draft.interrupt(Interrupt::NeedsQuery(query));
     }
     Err(failed(
         name,

@@ -152,7 +152,9 @@ impl Claim {
             self.changed.insert(id, None);
             return Ok(());
         }
-        if before.as_ref().is_some_and(|it| draft.now_ms().saturating_sub(it.delivered_ms) < self.min_idle_ms)
+        if before
+            .as_ref()
+            .is_some_and(|entry| draft.now_ms().saturating_sub(entry.delivered_ms) < self.min_idle_ms)
         {
             return Ok(());
         }

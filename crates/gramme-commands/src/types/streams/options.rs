@@ -126,7 +126,7 @@ pub(super) struct Asked<'a> {
     /// How many entries of each stream.
     pub(super) most: usize,
     /// How long it waits if there are none; `None` if it does not wait, and `Some(None)` if it waits for ever.
-    pub(super) patience: Option<Option<Duration>>,
+    pub(super) timeout: Option<Option<Duration>>,
     /// The names of the group and the consumer.
     pub(super) group: Option<&'a [Bytes; 2]>,
     pub(super) no_ack: bool,
@@ -134,7 +134,7 @@ pub(super) struct Asked<'a> {
 
 /// Reads the arguments of XREAD, or with `has_group` those of XREADGROUP.
 pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Reply> {
-    let (mut most, mut patience, mut group, mut no_ack, mut rest) = (0, None, None, false, args);
+    let (mut most, mut timeout, mut group, mut no_ack, mut rest) = (0, None, None, false, args);
     while let [option, others @ ..] = rest {
         rest = match (&*word(option), others) {
             ("count", [count, others @ ..]) => {
@@ -144,7 +144,7 @@ pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Repl
             ("block", [ms, others @ ..]) => {
                 let ms = integer(ms).map_err(|_| Reply::err("timeout is not an integer or out of range"))?;
                 let ms = u64::try_from(ms).map_err(|_| Reply::err("timeout is negative"))?;
-                patience = Some(Some(Duration::from_millis(ms)).filter(|_| ms > 0));
+                timeout = Some(Some(Duration::from_millis(ms)).filter(|_| ms > 0));
                 others
             }
             ("streams", [_, ..]) if !others.len().is_multiple_of(2) => {
@@ -156,7 +156,7 @@ pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Repl
             ("streams", [_, ..]) => {
                 let (keys, ids) = others.split_at(others.len() / 2);
                 let most = if most == 0 { usize::MAX } else { most };
-                return Ok(Asked { keys, ids, most, patience, group, no_ack });
+                return Ok(Asked { keys, ids, most, timeout, group, no_ack });
             }
             (name @ "group", [_, _, ..]) | (name @ "noack", _) if !has_group => {
                 return Err(Reply::err(format_args!(

@@ -15,7 +15,7 @@ use gramme_wire::resp::Reply;
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key...] id [id...]`. The id `>` asks for new entries,
 /// and any other for the consumer's pending entries after it.
 pub(crate) fn xreadgroup(args: &[Bytes]) -> Result<Action, Reply> {
-    let Asked { keys, ids, most, patience, group, no_ack } = options::streams(&args[1..], true)?;
+    let Asked { keys, ids, most, timeout, group, no_ack } = options::streams(&args[1..], true)?;
     let [name, consumer] = group.ok_or_else(|| Reply::err("Missing GROUP option for XREADGROUP"))?.clone();
     check_name("consumer", &consumer)?;
     let (keys, ids) = (keys.to_vec(), ids.iter().map(history_after).collect::<Vec<_>>());
@@ -41,7 +41,7 @@ pub(crate) fn xreadgroup(args: &[Bytes]) -> Result<Action, Reply> {
         }
         Ok(if found.is_empty() { Reply::NoArray } else { Reply::ByKey(found) })
     });
-    Ok(blocking(patience, read))
+    Ok(blocking(timeout, read))
 }
 
 /// Returns the name of the group in a valid XREADGROUP.

@@ -38,8 +38,10 @@ impl Database {
         };
         let (visits, reply, changes) =
             (0..30).chain([usize::MAX]).find_map(|max| run(&mut self.found, max)).unwrap();
-        self.work =
-            (visits, changes.values().flat_map(|it| &it.edits).map(|(edits, _)| edits.list.len()).sum());
+        self.work = (
+            visits,
+            changes.values().flat_map(|change| &change.edits).map(|(edits, _)| edits.list.len()).sum(),
+        );
         self.found.extend(changes.into_iter().map(|(key, change)| (key, Some(change.sibling))));
         text(&reply)
     }

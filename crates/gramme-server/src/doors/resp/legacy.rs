@@ -43,11 +43,11 @@ pub(super) async fn run_alone(
         }
         (Action::Add(by), Some(key)) if client.merges(key) => add(client, key, *by).await,
         _ => {
-            let mut listings = Vec::new();
+            let mut query_replies = Vec::new();
             loop {
-                match commit_one(client, command, &listings).await? {
+                match commit_one(client, command, &query_replies).await? {
                     Ok(reply) => return Ok(reply),
-                    Err(pattern) => script::list_keys(client.shard, scope, pattern, &mut listings).await,
+                    Err(query) => script::answer_query(client.shard, scope, query, &mut query_replies).await,
                 }
             }
         }

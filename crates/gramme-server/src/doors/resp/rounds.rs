@@ -51,14 +51,14 @@ pub(super) async fn run(
     }
     loop {
         let ran = submit(shard, run.clone(), None).await?;
-        let End::NeedsListing(position, pattern) = &ran.end else { return Ok(ran) };
-        // A listing must show what the commands before its script have written.
+        let End::NeedsQuery(position, query) = &ran.end else { return Ok(ran) };
+        // The reply must show what the commands before its script have written.
         let Some(command) = run.commands.get_mut(*position as usize).filter(|_| ran.replies.is_empty())
         else {
             return Ok(ran);
         };
         let scope = Scope { database: command.database.into(), ..scope };
-        script::list_keys(shard, scope, pattern.clone(), &mut command.listings).await;
+        script::answer_query(shard, scope, query.clone(), &mut command.query_replies).await;
     }
 }
 

@@ -13,7 +13,7 @@ use gramme_commands::table::Entry;
 use gramme_core::gossip::user::Right;
 use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
 use gramme_wire::resp::Reply;
-pub(super) use queries::answer as list_keys;
+pub(super) use queries::answer as answer_query;
 use std::time::{Duration, Instant};
 
 /// Finds the script of `EVAL script numkeys key... arg...` or one of its kin.

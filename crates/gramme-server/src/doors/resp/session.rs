@@ -198,7 +198,7 @@ impl Session {
     fn understand(&self, shard: &ShardHandle, entry: &'static Entry, args: &[Bytes]) -> Dispatched {
         if let [_, subcommand] = args
             && subcommand.eq_ignore_ascii_case(b"help")
-            && let Some(help) = help::of(entry.name)
+            && let Some(help) = help::reply(entry.name)
         {
             return Dispatched::Answered(help);
         }

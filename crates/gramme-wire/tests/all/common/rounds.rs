@@ -79,7 +79,7 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
         script: Some("return 1".into()),
         declared_only: true,
         may_publish: false,
-        listings: vec![("a*".into(), Reply::values(["a".into()]))],
+        query_replies: vec![("a*".into(), Reply::values(["a".into()]))],
         ..Command::new(15, vec!["EVALSHA".into(), "e0e1".into(), "0".into()])
     };
     let watched = vec![
@@ -115,7 +115,7 @@ fn about_runs() -> Vec<(&'static str, Transact)> {
         ("ran_aborted", ended(Vec::new(), End::Aborted)),
         ("ran_paused", ended(vec![Reply::Ok], End::Paused)),
         ("ran_needs_scripts", ended(Vec::new(), End::NeedsScripts)),
-        ("ran_needs_listing", ended(Vec::new(), End::NeedsListing(2, "a*".into()))),
+        ("ran_needs_query", ended(Vec::new(), End::NeedsQuery(2, "a*".into()))),
         ("ran_failed", Transact::Ran { id: 5, ticket: 6, result: Err(failure()) }),
     ]
 }

@@ -46,7 +46,8 @@ fn add_group(info: &Answer, edits: &mut Vec<Edit>) -> Option<()> {
     }
     for pending in items(info.field("pending")?)? {
         let [id, consumer, delivered_ms, deliveries] = items(pending)? else { return None };
-        let [delivered_ms, deliveries] = [delivered_ms, deliveries].map(|it| natural(Some(it)).unwrap_or(0));
+        let [delivered_ms, deliveries] =
+            [delivered_ms, deliveries].map(|field| natural(Some(field)).unwrap_or(0));
         let pending = Pending { consumer: text(consumer)?, delivered_ms, deliveries };
         edits.push(group.set_pending(parse_id(id)?, Some(&pending)));
     }

@@ -48,7 +48,8 @@ fn with_large_pages(words: &[Bytes]) -> Vec<Bytes> {
 async fn run(shard: &ShardHandle, scope: Scope, words: &[Bytes]) -> Reply {
     let name = word(&words[0]);
     let subcommand = words.get(1).map(word);
-    if let Some(help) = help::of(&name).filter(|_| words.len() == 2 && subcommand.as_deref() == Some("help"))
+    if let Some(help) =
+        help::reply(&name).filter(|_| words.len() == 2 && subcommand.as_deref() == Some("help"))
     {
         return help;
     }
