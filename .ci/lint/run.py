@@ -61,8 +61,14 @@ def check_python(files: list[str]) -> list[bool]:
     pip = [str(tools / "pip"), "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
     subprocess.run([*pip, "-r", HERE / "requirements.txt"], check=True)
     mypy = [str(tools / "mypy"), "--strict", "--follow-imports=silent", f"--cache-dir={TOOLS / 'mypy'}"]
+    # These modules are exempt, so their functions have no types.
+    mypy += ["--untyped-calls-exclude=local", "--untyped-calls-exclude=scripts.beside_redis"]
     # One by one, since scripts in different folders may have the same name.
-    return [passes(tools / "ruff", "check", "--no-cache", *files), *(passes(*mypy, file) for file in sources(files))]
+    typed = []
+    for file in sources(files):
+        is_in_package = file.startswith("scripts/beside_redis/")
+        typed.append(passes(*mypy, *(["--explicit-package-bases"] if is_in_package else []), file))
+    return [passes(tools / "ruff", "check", "--no-cache", *files), *typed]
 
 
 def check_javascript(files: list[str]) -> list[bool]:
