@@ -114,7 +114,7 @@ pub fn has_additions(record: &Record) -> bool {
     record.siblings().iter().any(has_history)
 }
 
-/// Whether this new value of a key, which differs only in its time to live, needs [`write`].
+/// Whether this new value of a key, which differs only in its time to live, needs [`write()`].
 pub fn continues(record: &Record, value: &[u8]) -> bool {
     has_additions(record) && has_header(value)
 }
