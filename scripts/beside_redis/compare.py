@@ -9,7 +9,7 @@ from .answers import SCANS, Error, NoList, alike, is_rounded, is_told
 from .commands import LINES, NOT_IN_SCRIPTS, TEXT, Writer
 from .servers import Client, packed
 
-ADDS = {"SADD", "SMOVE", "ZADD"}
+ADDS = {"SADD", "SMOVE", "ZADD", "SETBIT", "BITFIELD", "PFADD", "XGROUP", "XSETID", "XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM"}
 ROUND = 1000  # commands, until both begin again without keys
 
 

@@ -38,6 +38,10 @@ def compare_events(ports: tuple[int, int], lines: dict[str, Any], count: int, di
     for subscriber in subscribers:
         subscriber.ask([b"CONFIG", b"SET", b"notify-keyspace-events", b"KAnm"])
         subscriber.ask([b"PSUBSCRIBE", PREFIX + b"*"])
+    # Before 7.2, a claim that finds no entry creates no consumer.
+    if b"redis_version:7.0." in Client(ports[0]).ask([b"INFO", b"server"]):
+        print("notifications left out, since redis-server is older than 7.2: XAUTOCLAIM, XCLAIM")
+        lines = {name: line for name, line in lines.items() if name not in ("XAUTOCLAIM", "XCLAIM")}
     differences: Counter[str] = Counter()
     seen: Counter[str] = Counter()
     left = 0
