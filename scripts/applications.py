@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Runs the example applications as docs/applications.md tells it, on a cluster of `gramme dev`, and compares what they print.
-Also runs the programs in README.md.
+Also runs the programs in docs/clients.md.
 
     scripts/applications.py            fails if a program or its output differs from the page
     scripts/applications.py --write    writes both into the page
@@ -76,14 +76,14 @@ def main():
         for client, examples in [("gramme.py", "python"), ("gramme.mjs", "js")]:
             for place in [cluster.directory, cluster.directory / "examples" / examples]:
                 fetch(cluster, client, place)
-        for language, program in PROGRAM.findall((ROOT / "README.md").read_text()):
+        for language, program in PROGRAM.findall((ROOT / "docs/clients.md").read_text()):
             command, file = {"python": ("python3", "cart.py"), "js": ("node", "cart.mjs")}[language]
             if is_missing(command):
                 continue
             (cluster.directory / file).write_text(program)
             done = shell(cluster, f"{command} {file}")
             if done.returncode or not re.search(r"'pen'\s*}", done.stdout):
-                sys.exit(f"the program for {command} in README.md does not print a cart with a pen:\n{done.stdout}")
+                sys.exit(f"the program for {command} in docs/clients.md does not print a cart with a pen:\n{done.stdout}")
         now = CONSOLE.sub(lambda found: found[1] + typed(cluster, found[2]), now)
     if "--write" in sys.argv[1:]:
         PAGE.write_text(now)
