@@ -249,7 +249,10 @@ impl Execution {
         let entry = self.entry(key).cloned().unwrap_or_default();
         let pending = entry.members.len();
         match (call.script, call.args) {
-            (Script::Produce, [job]) => self.call(&["RPUSH", key, job]),
+            (Script::Produce, [job]) => {
+                self.call(&["RPUSH", key, job]);
+                bulk(entry.list.back())
+            }
             (Script::Consume, _) if pending < entry.list.len() => {
                 self.call(&["SADD", key, &entry.list[pending]]);
                 bulk(entry.list.get(pending))

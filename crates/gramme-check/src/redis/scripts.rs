@@ -30,7 +30,8 @@ pub enum Script {
     Announce,
     /// Renames the undeclared key `ARGV[1]` to its key, which fails if that one is absent.
     RenameFrom,
-    /// Adds the job `ARGV[1]` to a stream with a group, and returns its length. No script returns ids, which are random.
+    /// Adds the job `ARGV[1]` to a stream with a group, and returns the job before it, which fixes their order for the checker. No script
+    /// returns ids, which are random.
     Produce,
     /// Returns the next job of the group, which is then pending for the consumer `ARGV[1]`.
     Consume,
@@ -138,8 +139,9 @@ impl Script {
             Script::RenameFrom => "return redis.pcall('RENAME', ARGV[1], KEYS[1])",
             Script::Produce => {
                 "redis.pcall('XGROUP', 'CREATE', KEYS[1], 'g', '0', 'MKSTREAM') \
+                 local newest = redis.call('XREVRANGE', KEYS[1], '+', '-', 'COUNT', 1)[1] \
                  redis.call('XADD', KEYS[1], '*', 'job', ARGV[1]) \
-                 return redis.call('XLEN', KEYS[1])"
+                 return newest and newest[2][2]"
             }
             Script::Consume => {
                 "local read = redis.pcall('XREADGROUP', 'GROUP', 'g', ARGV[1], 'COUNT', 1, 'STREAMS', KEYS[1], '>') \
