@@ -1,5 +1,5 @@
 //! Numbers that clients add to. Two nodes may add at the same time, for example while the network is cut. Afterwards
-//! readers see the sum of both, and each addition counts once (`docs/protocol.md#numbers`).
+//! readers see the sum of both, and each addition counts once (`docs/protocol.md#counters`).
 //!
 //! The value of such a key is its text, as for every other key. In its metadata the sibling also keeps *runs*. A run is
 //! what one coordinator has added without a break, and how much of it a later SET or DEL has replaced. A sum alone would

@@ -446,7 +446,7 @@ pub const CLIENT_KEEPALIVE_S: u64 = 300;
 /// Client operations in flight in one shard. Beyond this limit, the shard refuses new ones before it does any work for
 /// them.
 pub const IN_FLIGHT_MAX: usize = 4096;
-/// The most homes of a key for which requests may take the plain way (`docs/protocol.md#the-plain-way`).
+/// The most homes of a key for which requests may take the plain way (`docs/protocol.md#the-fast-path`).
 pub const PLAIN_HOMES_MAX: usize = 3;
 /// Bytes of the values of all client operations in flight in one shard.
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;

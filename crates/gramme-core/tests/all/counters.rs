@@ -1,4 +1,4 @@
-//! Numbers to which several nodes add at the same time (`docs/protocol.md#numbers`). `gramme-sim walk --counts` tries what
+//! Numbers to which several nodes add at the same time (`docs/protocol.md#counters`). `gramme-sim walk --counts` tries what
 //! nobody thought of.
 
 use crate::common::{dot, with_content};
