@@ -11,7 +11,7 @@ use gramme_core::limits::{
 };
 use gramme_node::Event;
 use gramme_wire::pubsub::PubSub;
-use gramme_wire::{FrameReader, Kind, Message, Outgoing, WireError, peer};
+use gramme_wire::{Body, FrameReader, Kind, Message, Outgoing, PeerReply, PeerRequest, WireError, peer};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -29,6 +29,9 @@ pub(super) struct Connection {
     pub(super) queue_bytes_max: usize,
     queued: RefCell<Outgoing>,
     queued_messages: Cell<usize>,
+    is_urgent: Cell<bool>,
+    /// Whether the last write had several messages.
+    was_batched: Cell<bool>,
     /// How many bytes the writer has taken from the queue and not written yet.
     in_write: Cell<usize>,
     writer: RefCell<Option<Waker>>,
@@ -47,6 +50,8 @@ impl Connection {
             queue_bytes_max: PEER_QUEUE_BYTES_MAX,
             queued: RefCell::default(),
             queued_messages: Cell::new(0),
+            is_urgent: Cell::new(false),
+            was_batched: Cell::new(false),
             in_write: Cell::new(0),
             writer: RefCell::default(),
             closed: Cell::new(false),
@@ -61,6 +66,7 @@ impl Connection {
         if message.body.wants() & !self.features != 0 {
             return false;
         }
+        self.is_urgent.set(self.is_urgent.get() || is_urgent(&message.body));
         self.put(PEER_QUEUE_MESSAGES_MAX, self.queue_bytes_max, |queued| peer::queue(message, queued))
     }
 
@@ -135,32 +141,71 @@ impl Connection {
     }
 
     /// Waits for queued messages and swaps them into `taken`, which must be empty. Returns `false` once the connection
-    /// is closed. As long as the tasks that run meanwhile queue more messages, lets them go first, a few times: one write
-    /// then sends what several would.
+    /// is closed.
     async fn take(&self, taken: &mut Outgoing) -> bool {
+        poll_fn(|cx| {
+            if self.closed.get() || !self.queued.borrow().is_empty() {
+                return Poll::Ready(());
+            }
+            *self.writer.borrow_mut() = Some(cx.waker().clone());
+            Poll::Pending
+        })
+        .await;
+        if !self.closed.get() {
+            self.gather().await;
+        }
+        if self.closed.get() {
+            return false;
+        }
+        std::mem::swap(taken, &mut *self.queued.borrow_mut());
+        self.was_batched.set(self.queued_messages.take() > 1);
+        self.is_urgent.set(false);
+        self.in_write.set(taken.remaining());
+        true
+    }
+
+    /// Lets more messages join the next write, which costs both nodes more than several messages do. Under load the shard first serves
+    /// the requests that have arrived meanwhile. It never waits for any.
+    async fn gather(&self) {
+        self.run_ready_tasks().await;
+        for _ in 0..POLLS_MAX {
+            let before = self.queued_messages.get();
+            if self.is_urgent.get() || before == 1 && !self.was_batched.get() {
+                return;
+            }
+            // This makes the runtime poll its sockets.
+            tokio::task::yield_now().await;
+            self.run_ready_tasks().await;
+            if self.queued_messages.get() == before {
+                return;
+            }
+        }
+    }
+
+    /// Lets the tasks that are ready go first, a few times, as long as they queue more messages.
+    async fn run_ready_tasks(&self) {
         let (mut turns, mut seen) = (0, 0);
         poll_fn(|cx| {
-            if self.closed.get() {
-                return Poll::Ready(false);
-            }
-            let mut queued = self.queued.borrow_mut();
-            if queued.is_empty() {
-                *self.writer.borrow_mut() = Some(cx.waker().clone());
-                return Poll::Pending;
-            }
             let messages = self.queued_messages.get();
-            if turns < TURNS_MAX && messages > seen {
-                (turns, seen) = (turns + 1, messages);
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
+            if turns == TURNS_MAX || messages == seen {
+                return Poll::Ready(());
             }
-            std::mem::swap(taken, &mut *queued);
-            self.queued_messages.set(0);
-            self.in_write.set(taken.remaining());
-            Poll::Ready(true)
+            (turns, seen) = (turns + 1, messages);
+            cx.waker().wake_by_ref();
+            Poll::Pending
         })
         .await
     }
+}
+
+/// Whether a message leaves without waiting for others. Those of rounds are batches already. And if the executor of a transaction stored
+/// its own changes before its commit had left, no other node could complete the transaction after a crash.
+fn is_urgent(body: &Body) -> bool {
+    matches!(
+        body,
+        Body::Request(PeerRequest::Transact { .. } | PeerRequest::Check { .. })
+            | Body::Reply(PeerReply::Checked { .. })
+    )
 }
 
 /// Writes the queued messages until the connection ends. If a write fails, the reader stops too, since both use the
@@ -234,6 +279,8 @@ fn hand_on(peers: &Peers, connection: &Connection, message: Message, elsewhere: 
 
 /// How often a writer lets the tasks that are ready go first.
 const TURNS_MAX: usize = 3;
+/// How often a writer has the sockets polled for more requests.
+const POLLS_MAX: usize = 2;
 const READ_BYTES: usize = 16 << 10;
 /// If the buffer has less free space than this, the reader takes a new buffer, so that one read can return many bytes.
 const READ_BYTES_MIN: usize = 2 << 10;
@@ -245,7 +292,6 @@ mod tests {
     use futures_util::FutureExt;
     use gramme_core::Key;
     use gramme_wire::hello::{COMMANDS, PUBSUB};
-    use gramme_wire::{Body, PeerRequest};
 
     fn ping() -> Message {
         Message {
@@ -260,7 +306,7 @@ mod tests {
     /// Polls as often as a writer lets others go first, and once more.
     fn after_all_turns<T>(work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
-        (0..=TURNS_MAX).find_map(|_| work.as_mut().now_or_never())
+        (0..(POLLS_MAX + 1) * (TURNS_MAX + 1)).find_map(|_| work.as_mut().now_or_never())
     }
 
     #[test]
@@ -276,6 +322,18 @@ mod tests {
         let mut frames = FrameReader::new();
         let count = std::iter::from_fn(|| frames.next(&mut bytes).unwrap()).count();
         assert_eq!((count, bytes.len()), (10, 0));
+    }
+
+    #[test]
+    fn the_messages_of_rounds_do_not_wait_for_further_requests() {
+        let check = Message { body: PeerRequest::Check { keys: Vec::new() }.into(), ..ping() };
+        let polls_for = |message: &Message| {
+            let (connection, mut taken) = (Connection::new(1, NodeId(1), COMMANDS, true), Outgoing::new());
+            assert!(connection.queue(&ping()) && connection.queue(message));
+            let mut taking = std::pin::pin!(connection.take(&mut taken));
+            (1..).find(|_| taking.as_mut().now_or_never().is_some())
+        };
+        assert!(polls_for(&check) < polls_for(&ping()));
     }
 
     #[test]
