@@ -41,6 +41,9 @@ pub struct DiskProfile {
     /// Whether the rows are also in a log (`storage.engine = "log"`), which decides what a crash leaves of them.
     #[serde(default)]
     pub is_log: bool,
+    /// Whether the engine knows without a read that a row is absent, as `log` does from its index.
+    #[serde(default)]
+    pub has_index: bool,
 }
 
 /// The faults of one disk that are in effect.
@@ -226,6 +229,15 @@ impl Disk {
     /// Returns a value as a reader sees it.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.read_error("a row")?;
+        self.look_up(key)
+    }
+
+    /// Whether the engine can say from memory that there is no such row.
+    pub fn knows_absent(&self, key: &[u8]) -> bool {
+        self.profile.has_index && matches!(self.look_up(key), Ok(None))
+    }
+
+    fn look_up(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if self.profile.reads_see_waiting {
             let newest = self.waiting.iter().rev().flat_map(|(batch, _)| batch.changes.iter().rev());
             for change in newest {

@@ -66,6 +66,10 @@ impl Engine for SimEngine {
         self.read(|disk| disk.get(key)).await
     }
 
+    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        (!self.is_closed() && self.world.with_disk(self.host, |disk| disk.knows_absent(key))).then_some(None)
+    }
+
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
         let asked = self.append(batch);
         async move { asked?.await.unwrap_or(Err(EngineError::Closed)) }

@@ -237,6 +237,7 @@ impl Knobs {
                 read_us: rng.pick(&[50, 1000]),
                 reads_see_waiting: rng.chance(500),
                 is_log: Rng::stream(seed, "engine", 0).chance(LOG_PERMILLE),
+                has_index: Rng::stream(seed, "index", 0).chance(600),
             },
             wall_offset_ms: (0..hosts)
                 .map(|_| {

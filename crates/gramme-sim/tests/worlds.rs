@@ -35,6 +35,7 @@ fn world(seed: u64, hosts: usize, shards: usize) -> Rc<World> {
             read_us: 100,
             reads_see_waiting: seed.is_multiple_of(2),
             is_log: seed.is_multiple_of(3),
+            has_index: false,
         },
         trace: Trace::Off,
     })

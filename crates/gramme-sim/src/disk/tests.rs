@@ -10,6 +10,7 @@ fn disk(seed: u64) -> Disk {
         read_us: 10,
         reads_see_waiting: false,
         is_log: false,
+        has_index: false,
     };
     Disk::new(seed, 0, profile)
 }

@@ -285,6 +285,11 @@ impl Engine for LogEngine {
         }
     }
 
+    /// The index knows which keys are absent. Values are left to [`Engine::get`], whose callers cache them.
+    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        (key != crate::LOSS_ROW && self.store.shared.index.get(key).is_none()).then_some(None)
+    }
+
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
         self.store.committer.make_durable(batch)
     }

@@ -106,6 +106,11 @@ impl<D: Disk> Tables for Shared<D> {
         }
         let last = found.last().map(|(key, _)| key.clone());
         for (key, place) in found {
+            if row_bytes(place.len as usize) == key.len() {
+                // The index has all there is to know of a row without a value, such as an entry of a list.
+                page.rows.push((key, Bytes::new()));
+                continue;
+            }
             let value = match self.read(&key, place, false) {
                 Ok(Found::Value(value)) => Ok(Some(value)),
                 Ok(_) => Tables::get(self, &key),

@@ -127,6 +127,20 @@ fn the_log_engine_conforms() {
 }
 
 #[test]
+fn a_log_knows_without_a_read_that_a_row_is_absent() {
+    let place = tempfile::tempdir().unwrap();
+    let (engine, row) = (LogEngine::open(options(&place)).unwrap(), &b"\0\0row"[..]);
+    assert_eq!(Engine::at_hand(&engine, row), Some(None));
+    let (mut set, mut remove) = (Batch::new(), Batch::new());
+    set.set(row, &b"value"[..]);
+    remove.remove(row);
+    block_on(Engine::commit(&engine, set)).unwrap();
+    assert_eq!(Engine::at_hand(&engine, row), None);
+    block_on(Engine::commit(&engine, remove)).unwrap();
+    assert_eq!(Engine::at_hand(&engine, row), Some(None));
+}
+
+#[test]
 fn a_log_that_is_overwritten_for_long_stays_short() {
     let place = tempfile::tempdir().unwrap();
     let engine = LogEngine::open(options(&place)).unwrap();
