@@ -2,7 +2,7 @@
 
 use super::{NESTING_MAX, RESULTS_MAX};
 use crate::script::native::{self, Arguments, ScriptError, define};
-use crate::script::watchdog::{Output, Steps};
+use crate::script::watchdog::{Output, Steps, limit_afterwards};
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use rmp::{Marker, encode};
 
@@ -99,7 +99,8 @@ fn unpack(args: &Arguments<'_>, limit: i32, offset: i32) -> mlua::Result<MultiVa
         if values.len() == RESULTS_MAX {
             return Err(native::error(lua, format!("stack overflow ({TOO_MANY})")));
         }
-        values.push_back(reader.value()?);
+        let is_small = reader.rest.len() <= UNLIMITED_BYTES_MAX;
+        values.push_back(if is_small { limit_afterwards(lua, || reader.value()) } else { reader.value() }?);
     }
     if !takes_all {
         let next = if reader.rest.is_empty() { -1 } else { (length - reader.rest.len()) as i64 };
@@ -107,6 +108,9 @@ fn unpack(args: &Arguments<'_>, limit: i32, offset: i32) -> mlua::Result<MultiVa
     }
     Ok(values)
 }
+
+/// The values in so few bytes are small enough to be built before the memory limit is checked.
+const UNLIMITED_BYTES_MAX: usize = 4096;
 
 struct Reader<'a> {
     lua: &'a Lua,
