@@ -9,6 +9,12 @@ pub fn integer(text: &[u8]) -> Result<i64, Reply> {
     whole(text).ok_or_else(|| Reply::err("value is not an integer or out of range"))
 }
 
+/// Reads a timeout in milliseconds, where 0 stands for none.
+pub fn timeout_ms(text: &[u8]) -> Result<u64, Reply> {
+    let ms = whole(text).ok_or_else(|| Reply::err("timeout is not an integer or out of range"))?;
+    u64::try_from(ms).map_err(|_| Reply::err("timeout is negative"))
+}
+
 /// Reads a number that may have a fraction, or be infinite. Digits that no double can hold are errors.
 pub fn double(text: &[u8]) -> Result<f64, Reply> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());

@@ -142,8 +142,7 @@ pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Repl
                 others
             }
             ("block", [ms, others @ ..]) => {
-                let ms = integer(ms).map_err(|_| Reply::err("timeout is not an integer or out of range"))?;
-                let ms = u64::try_from(ms).map_err(|_| Reply::err("timeout is negative"))?;
+                let ms = crate::numbers::timeout_ms(ms)?;
                 timeout = Some(Some(Duration::from_millis(ms)).filter(|_| ms > 0));
                 others
             }

@@ -41,9 +41,7 @@ impl AwaitedCopies {
             "wait" => (Counted::All, integer(&args[1])?.saturating_add(1)),
             _ => parse_waitaof(shard, args)?,
         };
-        let timeout = integer(&args[args.len() - 1])
-            .map_err(|_| Reply::err("timeout is not an integer or out of range"))?;
-        let timeout_ms = u64::try_from(timeout).map_err(|_| Reply::err("timeout is negative"))?;
+        let timeout_ms = gramme_commands::numbers::timeout_ms(&args[args.len() - 1])?;
         if timeout_ms + shard.service.cluster.time_ms() > i64::MAX as u64 {
             return Err(Reply::err("timeout is out of range"));
         }
