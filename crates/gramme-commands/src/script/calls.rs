@@ -1,15 +1,14 @@
 //! The commands that a script calls. An error that Redis would answer too goes to the script. One that only Gramme has aborts it.
 
+mod databases;
 mod queries;
 
 use super::watchdog::Abort;
 use crate::errors::wrong_number;
-use crate::numbers::integer;
 use crate::table::{self, Entry, Run};
 use crate::{Draft, Exceeded, Interrupt, KeyCommand, word};
 use bytes::Bytes;
 use gramme_core::Key;
-use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_wire::pubsub::Subject;
 use gramme_wire::resp::Reply;
 pub use queries::{Query, scan_page};
@@ -85,29 +84,25 @@ impl<'r> Calls<'r> {
                 Ok(Reply::texts([(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()]))
             }
             ("publish" | "spublish", [channel, message]) => self.publish(draft, entry.name, channel, message),
-            ("keys" | "scan" | "dbsize" | "randomkey", _) if self.rules.declared_only.is_some() => {
+            ("keys" | "scan" | "dbsize" | "randomkey" | "flushdb" | "flushall", _)
+                if self.rules.declared_only.is_some() =>
+            {
                 Err(Abort::UndeclaredKey)
             }
             ("keys", [pattern]) => self.keys(draft, pattern),
             ("scan", arguments) => self.scan(draft, arguments),
             ("dbsize", _) => self.count_keys(draft),
             ("randomkey", _) => self.random_key(draft),
-            ("select", [number]) => match integer(number)
-                .map(|number| BUCKETS_OF_DATABASES.get(number as usize))
-            {
-                Ok(Some(bucket)) if *bucket == self.bucket => Ok(Reply::Ok),
-                Ok(Some(_)) => {
-                    Err(failed("select", "a script cannot use another database than that of its connection"))
-                }
-                Ok(None) => Ok(Reply::err("DB index is out of range")),
-                Err(refusal) => Ok(refusal),
-            },
+            ("select", [number]) => self.select(draft, number),
+            ("flushdb" | "flushall", options) => self.flush(draft, entry.name, options),
             ("cluster", [question, ..])
                 if self.rules.declared_only.is_some() && word(question) == "countkeysinslot" =>
             {
                 Err(Abort::UndeclaredKey)
             }
-            ("info" | "pubsub" | "cluster" | "command", arguments) => self.ask(draft, entry.name, arguments),
+            ("info" | "pubsub" | "cluster" | "command" | "slowlog", arguments) => {
+                self.ask(draft, entry.name, arguments)
+            }
             _ => refuse(entry.name),
         }
     }
@@ -123,8 +118,8 @@ impl<'r> Calls<'r> {
         };
         Reply::Boolean(match entry.name {
             "publish" | "spublish" => draft.may_publish,
-            "keys" | "scan" | "dbsize" | "randomkey" => self.rules.declared_only.is_none(),
             _ if self.rules.reads_only && entry.writes() => false,
+            "keys" | "scan" | "dbsize" | "randomkey" | "flushdb" => self.rules.declared_only.is_none(),
             _ => !entry.takes(words.len()) || entry.keys_among(words).all(is_declared),
         })
     }

@@ -77,8 +77,6 @@ fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
     let after_pop = |rest: &str| format!("local job = redis.call('lpop', KEYS[1]) {rest}");
     for (rest, name) in [
         ("return pcall(function() return os.clock() end)", "support os"),
-        ("return redis.pcall('flushdb')", "FLUSHDB"),
-        ("redis.call('select', 0) redis.pcall('select', 1)", "another database"),
         ("return pcall(redis.call, 'dump', job)", "DUMP"),
         ("return redis.pcall('object', 'freq', job)", "OBJECT FREQ"),
         ("return redis.pcall('copy', 'a', 'b', 'db', 1)", "option DB"),

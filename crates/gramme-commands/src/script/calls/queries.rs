@@ -132,7 +132,7 @@ impl Calls<'_> {
             .map_or(Reply::Null, |at| names.swap_remove(at as usize)))
     }
 
-    fn all_keys(&self, draft: &mut Draft<'_>) -> Result<Vec<Reply>, Abort> {
+    pub(super) fn all_keys(&self, draft: &mut Draft<'_>) -> Result<Vec<Reply>, Abort> {
         match self.keys(draft, &"*".into())? {
             Reply::Array(names) => Ok(names),
             _ => Err(failed("keys", "the keys cannot be listed")),
@@ -188,4 +188,18 @@ pub fn scan_page(reply: &Reply) -> Option<(&str, &[Reply])> {
 
 fn key_name(reply: &Reply) -> Option<&Bytes> {
     if let Reply::Value(name) = reply { Some(name) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_of_a_query_never_changes() {
+        let query = Query { database: 15, words: vec!["scan".into(), "0".into(), "".into()] };
+        let golden = Bytes::from_static(b"\x0f\0\0\0\x04scan\0\0\0\x010\0\0\0\0");
+        assert_eq!(query.encode(), golden);
+        assert_eq!(Query::decode(golden.clone()), Some(query));
+        assert_eq!(Query::decode(golden.slice(..golden.len() - 1)), None);
+    }
 }

@@ -5,8 +5,9 @@ use crate::shard::Node;
 use crate::transact::read::{empty_grant, grant_of};
 use bytes::Bytes;
 use gramme_commands::round::{Conditions, Executed, Outside, Program, execute};
-use gramme_commands::script;
+use gramme_commands::script::{self, Query};
 use gramme_core::Key;
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_core::limits::{COMMAND_VISITS_MAX, SCAN_TURN_US, SHARD_SCRIPT_MS, SHARD_VISITS_MAX};
 use gramme_wire::Failure;
 use gramme_wire::pubsub::Subject;
@@ -41,6 +42,11 @@ impl Round {
         let mut settings = BTreeMap::new();
         for command in self.jobs.iter().flat_map(|job| &job.program.run().commands) {
             settings.entry(command.database).or_insert_with(|| self.node.settings(command.bucket()));
+            // A script asks its door before it uses another database.
+            for query in command.query_replies.iter().filter_map(|(query, _)| Query::decode(query.clone())) {
+                let bucket = BUCKETS_OF_DATABASES[usize::from(query.database)];
+                settings.entry(query.database).or_insert_with(|| self.node.settings(bucket));
+            }
         }
         let are_limits_final = self.place != Place::Shard;
         let (time_ms, visits_max) = if are_limits_final {

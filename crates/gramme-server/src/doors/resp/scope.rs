@@ -16,6 +16,9 @@ pub(super) struct Scope {
     pub(super) has_closed_channels: bool,
     /// Whether the user may read every channel, so that its scripts may call PUBSUB.
     pub(super) may_list_channels: bool,
+    /// Whether the user may read and write every bucket, so that its scripts may call SELECT and FLUSHALL.
+    pub(super) may_use_all_databases: bool,
+    pub(super) is_admin: bool,
     /// R and W for commands that do not name them. With `None` the bucket's settings apply.
     pub(super) r: Option<Level>,
     pub(super) w: Option<Level>,

@@ -126,9 +126,10 @@ impl Session {
     }
 
     fn set_who(&mut self, who: Option<Who>) {
-        self.scope.may_list_channels = who
-            .as_ref()
-            .is_some_and(|who| who.is_admin() || who.may_with(Right::Read, rights::CHANNELS, b""));
+        let may = |check: fn(&Who) -> bool| who.as_ref().is_some_and(|who| who.is_admin() || check(who));
+        self.scope.may_list_channels = may(|who| who.may_with(Right::Read, rights::CHANNELS, b""));
+        self.scope.may_use_all_databases = may(|who| who.may(Right::Read) && who.may(Right::Write));
+        self.scope.is_admin = may(|_| false);
         self.who = who;
     }
 

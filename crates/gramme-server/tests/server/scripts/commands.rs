@@ -60,6 +60,30 @@ fn a_script_that_lists_keys_sees_its_own_changes() {
 }
 
 #[test]
+fn a_script_selects_and_flushes_databases() {
+    let cluster = Cluster::start(&THREE);
+    let (mut redis, mut other) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(1)));
+    assert_eq!(redis.ask("MSET moved 1 stays 2"), "+OK");
+    let moves = "local value = redis.call('getdel', 'moved') redis.call('select', 5) \
+                 redis.call('mset', 'moved', value, 'new', 3) return redis.call('dbsize')";
+    assert_eq!(eval(&mut redis, moves), ":2");
+    assert_eq!(redis.ask("MGET moved stays"), "[(nil) 2]", "the connection keeps its database");
+    assert_eq!(other.ask("SELECT 5"), "+OK");
+    assert_eq!(other.ask("MGET moved new"), "[1 3]");
+
+    let refills = "redis.call('set', 'gone', 1) redis.call('flushdb') redis.call('set', 'new', 4)";
+    assert_eq!(eval(&mut other, refills), "(nil)");
+    assert_eq!((other.ask("KEYS *"), redis.ask("KEYS *")), ("[new]".into(), "[stays]".into()));
+
+    let aborted = eval(&mut redis, "redis.call('flushall') redis.call('dump', 'stays')");
+    assert!(aborted.contains("changed nothing"), "{aborted}");
+    assert_eq!(other.ask("GET new"), "4");
+    assert_eq!(eval(&mut redis, "return redis.call('flushall', 'async')"), "+OK");
+    assert_eq!((other.ask("KEYS *"), redis.ask("KEYS *")), ("[]".into(), "[]".into()));
+    assert!(eval(&mut redis, "return redis.call('slowlog', 'len')").starts_with(':'));
+}
+
+#[test]
 fn commands_without_keys_need_their_permissions() {
     let cluster = Cluster::start(&ONE);
     assert_eq!(Redis::connect(cluster.resp(0)).ask("SET k zero"), "+OK");
@@ -68,13 +92,15 @@ fn commands_without_keys_need_their_permissions() {
     let shop = add(&cluster, &admin, "shop", &["read:default/shop:", "write:default/shop:"]);
     let mut redis = Redis::connect(cluster.resp(0));
     until(|| redis.ask(&format!("AUTH whole {whole}")) == "+OK").expect("the node knows the user");
-    for call in ["'pubsub', 'channels'", "'publish', 'news', 1"] {
+    for call in
+        ["'pubsub', 'channels'", "'publish', 'news', 1", "'select', 1", "'flushall'", "'slowlog', 'len'"]
+    {
         let refused = eval(&mut redis, &format!("redis.call('del', 'k') redis.pcall({call})"));
         assert!(refused.contains("changed nothing") && refused.contains("permission"), "{call}: {refused}");
     }
     assert_eq!(redis.ask("GET k"), "zero");
     until(|| redis.ask(&format!("AUTH shop {shop}")) == "+OK").expect("the node knows the user");
-    for call in ["'scan', 0", "'dbsize'", "'randomkey'"] {
+    for call in ["'scan', 0", "'dbsize'", "'randomkey'", "'flushdb'"] {
         assert!(eval(&mut redis, &format!("return redis.call({call})")).starts_with("-NOPERM"), "{call}");
     }
     let check = "return {KEYS[1], redis.acl_check_cmd('get', KEYS[2]), redis.acl_check_cmd('get', 'k')}";

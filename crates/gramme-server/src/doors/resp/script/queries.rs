@@ -3,10 +3,13 @@
 use crate::doors::resp::scope::Scope;
 use crate::doors::resp::session::{cluster, command, help, server};
 use crate::doors::resp::{ShardHandle, keyspace, publish, word};
+use crate::keys::databases::{self, Closed};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_commands::script::{Query, scan_page};
-use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
+use gramme_core::bucket::Mode;
+use gramme_core::limits::{DATABASES, SCRIPT_MEMORY_BYTES_MAX};
+use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 
 /// Adds the answer to an encoded query to those that the script has.
@@ -23,7 +26,8 @@ pub(in crate::doors::resp) async fn answer(
     let pages = answers.iter().filter(|(earlier, _)| query.is_same_scan(earlier)).count();
     for _ in 0..pages.max(1) {
         let words = if pages > 0 { with_large_pages(&query.words) } else { query.words.clone() };
-        let (encoded, mut reply) = (query.encode(), Box::pin(run(shard, scope, &words)).await);
+        let (encoded, mut reply) =
+            (query.encode(), Box::pin(run(shard, scope, query.database.into(), &words)).await);
         let earlier: usize = answers.iter().map(|(query, reply)| query.len() + reply.size()).sum();
         if earlier + encoded.len() + reply.size() > SCRIPT_MEMORY_BYTES_MAX {
             let mib = SCRIPT_MEMORY_BYTES_MAX >> 20;
@@ -45,8 +49,21 @@ fn with_large_pages(words: &[Bytes]) -> Vec<Bytes> {
     [words, &["count".into(), count.unwrap_or(0).max(PAGE_KEYS).to_string().into()]].concat()
 }
 
-async fn run(shard: &ShardHandle, scope: Scope, words: &[Bytes]) -> Reply {
+/// `database` is the one that the script has selected.
+async fn run(shard: &ShardHandle, scope: Scope, database: usize, words: &[Bytes]) -> Reply {
     let name = word(&words[0]);
+    if database != scope.database || name == "flushall" {
+        if !scope.may_use_all_databases {
+            return Reply::Unsupported(
+                "the user needs the permissions to read and write all databases".into(),
+            );
+        }
+        if !shard.has_rounds(scope.bucket()) {
+            let why = "a script can use other databases only when all nodes are upgraded, and its own has the mode lww";
+            return Reply::Unsupported(why.into());
+        }
+    }
+    let scope = Scope { database, ..scope };
     let subcommand = words.get(1).map(word);
     if let Some(help) =
         help::reply(&name).filter(|_| words.len() == 2 && subcommand.as_deref() == Some("help"))
@@ -57,6 +74,10 @@ async fn run(shard: &ShardHandle, scope: Scope, words: &[Bytes]) -> Reply {
         ("pubsub", _) if !scope.may_list_channels => {
             Reply::Unsupported("the user needs the permission to read all channels".into())
         }
+        ("slowlog", _) if !scope.is_admin => Reply::Unsupported("the user needs the permission admin".into()),
+        ("slowlog", Some(_)) => shard.service.redis.slow.slowlog(words),
+        ("select", _) => open_database(shard, scope).await,
+        ("flushall", _) => open_databases(shard).await.unwrap_or_else(Reply::Failed),
         ("keys", Some(_)) => keyspace::keys(shard, scope, words).await,
         ("scan", Some(_)) => keyspace::scan(shard, scope, words).await,
         ("dbsize", _) => keyspace::dbsize(shard, scope).await,
@@ -67,6 +88,30 @@ async fn run(shard: &ShardHandle, scope: Scope, words: &[Bytes]) -> Reply {
         ("command", _) => command::command(words),
         _ => unknown(),
     }
+}
+
+/// Replies with the TTL that the database gives to new keys.
+async fn open_database(shard: &ShardHandle, scope: Scope) -> Reply {
+    let opened = async {
+        databases::open(&shard.service, scope.database).await?;
+        shard.service.settings_of(scope.bucket()).await.map_err(Closed::Failed)
+    };
+    match opened.await {
+        Ok(settings) if settings.mode == Mode::Lww => Reply::Integer(settings.ttl_ms as i64),
+        Err(Closed::Failed(failure)) => Reply::Failed(failure),
+        Ok(_) | Err(Closed::Taken) => {
+            Reply::Unsupported(format!("the bucket {} of that database keeps siblings", scope.bucket()))
+        }
+    }
+}
+
+/// Replies with a flag for each database: whether clients have used it.
+async fn open_databases(shard: &ShardHandle) -> Result<Reply, Box<Failure>> {
+    let mut are_open = Vec::with_capacity(DATABASES);
+    for number in 0..DATABASES {
+        are_open.push(Reply::Boolean(databases::is_open(&shard.service, number).await?));
+    }
+    Ok(Reply::Array(are_open))
 }
 
 fn unknown() -> Reply {
