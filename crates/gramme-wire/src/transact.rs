@@ -116,6 +116,8 @@ pub struct Wanted {
     pub read: Read,
     /// The checksum of a state of a large collection that the executor has.
     pub base: Option<u64>,
+    /// What the executor's node holds of the key as one of its homes, which spares the primary a check.
+    pub latest: Latest,
 }
 
 /// What a round must know of a key.

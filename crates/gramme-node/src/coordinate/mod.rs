@@ -28,7 +28,9 @@ pub(crate) use copy::copy;
 pub(crate) use list::list;
 pub(crate) use locate::locate;
 pub(crate) use plain::{answered, get, get_with, lost, put as plain_put, watch_for_ever};
-pub(crate) use primary::{Begun, begin_as_primary, bury_as_primary, can_reach_w, read_into_own_copy};
+pub(crate) use primary::{
+    Begun, answering_homes, begin_as_primary, bury_as_primary, can_reach_w, read_into_own_copy,
+};
 pub(crate) use put::{Origin, Rest, bury, put_here, unite};
 pub(crate) use restore::restore;
 pub(crate) use watch::{watch, watch_here};

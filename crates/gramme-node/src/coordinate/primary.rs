@@ -82,6 +82,12 @@ pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Resu
     if homes >= need { Ok(()) } else { within_reach(node, partition, need, 0) }
 }
 
+/// Counts the homes of a partition that are in reach and answer pings.
+pub(crate) fn answering_homes(node: &Node, partition: PartitionId) -> usize {
+    let answers = |home: &&NodeId| node.reaches(**home) && !node.is_silent(**home);
+    node.live().reads().homes(partition).iter().filter(answers).count()
+}
+
 /// Reads a key from this node and others, `need` in all, and merges what they have into this node's copy. Also returns the batch that
 /// has the merged record.
 pub(crate) async fn read_into_own_copy(
@@ -91,9 +97,9 @@ pub(crate) async fn read_into_own_copy(
     need: usize,
     deadline: Mono,
 ) -> Result<(Record, BatchId), Failure> {
-    let live = node.live();
-    let answers = |home: &&NodeId| node.reaches(**home) && !node.is_silent(**home);
-    let homes = live.reads().homes(partition).iter().filter(answers).count();
+    // The ring does not move on while a read holds its layouts.
+    let _live = node.live();
+    let homes = answering_homes(node, partition);
     let read = |pr: usize| Get { r: Some(Level::Count(need as u8)), pr: pr as u8, ..Get::new(key.clone()) };
     let mut got = get_with(node, partition, read(need.min(homes)), Some(node.id()), deadline).await;
     // A home whose copy is incomplete answers, but does not count.

@@ -13,6 +13,7 @@ use gramme_core::locks::{Address, Owner};
 use gramme_core::{Content, Key, NodeId, PartitionId};
 use gramme_wire::transact::{Granted, Lock, Transact, Wanted};
 use std::collections::BTreeMap;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadline: Mono) {
@@ -29,8 +30,8 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
             return;
         }
         let resignations = node.0.locks.resignations.get();
-        let reading = read::check(node, &lock, &keys).await;
-        let messages = read_values(node, &lock, &keys, &reading).await;
+        let reading = async { read_values(node, &lock, &keys, &read::check(node, &lock, &keys).await).await };
+        let messages = with_heartbeat(node, lock.owner, pin!(reading)).await;
         // A member that has come into reach meanwhile may have been the primary too.
         if node.0.locks.resignations.get() == resignations {
             let is_held = node.0.locks.has(lock.owner);
@@ -111,6 +112,20 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
     }
 }
 
+/// Tells the executor now and then that its request is being served. It would send it again otherwise, and each copy would add to the
+/// load of a node that is slow already.
+async fn with_heartbeat<T>(node: &Node, owner: Owner, mut work: Pin<&mut impl Future<Output = T>>) -> T {
+    loop {
+        if let Some(done) = within(node, node.0.env.now() + HEARTBEAT, work.as_mut()).await {
+            return done;
+        }
+        // If this node's disk has stalled, the repeated request is what moves the round to the next home.
+        if node.0.locks.has(owner) && node.is_fit() {
+            send(node, owner.executor, Transact::Blocked { owner, keys: Vec::new() });
+        }
+    }
+}
+
 pub(super) fn wound(node: &Node, owners: impl IntoIterator<Item = Owner>) {
     owners.into_iter().for_each(|owner| _ = send(node, owner.executor, Transact::Wound { owner }));
 }
@@ -157,3 +172,4 @@ async fn read_values(
 const TOGETHER: usize = 32;
 /// How often a primary says again that a round is blocked. It repeats its wounds too, in case one was lost.
 const BLOCKED_AGAIN: Duration = Duration::from_millis(50);
+const HEARTBEAT: Duration = Duration::from_millis(150);

@@ -2,7 +2,8 @@
 //! any home.
 //!
 //! Nearly always the primary has all that the others have. So it first asks them for the dots of their latest writes, with one message
-//! for all keys, which they answer from memory. Only a key of which they know more is read as by a get.
+//! for all keys, which they answer from memory. An executor that is a home sends its dots with its request. Only a key of which they
+//! know more is read as by a get.
 
 use crate::coordinate;
 use crate::request::Health;
@@ -41,7 +42,8 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
     let (live, now) = (node.live(), node.0.env.now());
     let mut missing = Vec::with_capacity(keys.len());
     let mut questions: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    let (mut needs, mut peers) = (None, Vec::new());
+    let (mut needs, mut peers, mut dots) = (None, Vec::new(), Vec::new());
+    let executor = lock.owner.executor.node;
     for (position, (partition, wanted)) in keys.iter().enumerate() {
         let bucket = wanted.key.bucket();
         let need = needs
@@ -51,22 +53,32 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
         let others =
             if wanted.read == Read::Nothing && node.has_caught_up(*partition) { 0 } else { need - 1 };
         missing.push(others);
+        // The executor has looked before it had the lock, so an earlier primary may have written since.
+        let executor_counts = others > 0
+            && wanted.latest != Latest::Unknown
+            && live.plain_homes(*partition).is_some_and(|homes| homes.contains(&executor))
+            && node.has_caught_up(*partition);
+        if let (true, Latest::Write(dot)) = (executor_counts, wanted.latest) {
+            dots.push((position, dot));
+        }
+        let others = others - usize::from(executor_counts);
+        missing[position] = others;
         if others == 0 {
             continue;
         }
         let detector = node.0.detector.borrow();
         let is_well = |home: &NodeId| {
-            *home != node.id() && detector.health(*home, now) == Health::Up && !live.is_lost(*home)
+            let has_answered = *home == node.id() || *home == executor && executor_counts;
+            !has_answered && detector.health(*home, now) == Health::Up && !live.is_lost(*home)
         };
         peers.clear();
         peers.extend(live.reads().homes(*partition).iter().copied().filter(is_well));
         // The executor's node gets a message anyway, and so does a home that is asked for another key.
         peers.sort_by_key(|home| {
-            (*home != lock.owner.executor.node, !questions.contains_key(home), detector.cost(*home, now))
+            (*home != executor, !questions.contains_key(home), detector.cost(*home, now))
         });
         peers.iter().take(others).for_each(|home| questions.entry(*home).or_default().push(position));
     }
-    let mut dots = Vec::new();
     let answers = join_all(questions.iter().map(|(home, positions)| ask(node, *home, keys, positions))).await;
     for (position, latest) in
         questions.values().zip(answers).flat_map(|(positions, answer)| positions.iter().zip(answer))
@@ -102,7 +114,11 @@ async fn ask(node: &Node, home: NodeId, keys: &[(PartitionId, Wanted)], position
 
 /// Answers a primary's check of one key.
 pub(crate) fn latest(node: &Node, key: &Key) -> Latest {
-    let home = node.home(node.partition_of(key)).filter(|home| node.is_complete(home));
+    latest_in(node, node.partition_of(key), key)
+}
+
+pub(super) fn latest_in(node: &Node, partition: PartitionId, key: &Key) -> Latest {
+    let home = node.home(partition).filter(|home| node.is_complete(home));
     match home.and_then(|home| node.0.store.bytes_at_hand_to_show(&home.row(key))) {
         Some((encoded, _)) if encoded.is_empty() => Latest::Nothing,
         Some((encoded, _)) => mark_of(&encoded).map_or(Latest::Unknown, |mark| Latest::Write(mark.dot)),
@@ -186,17 +202,25 @@ async fn read_with_quorum(
     }
     let (r, need) = quorum(node, lock, key.bucket());
     let read = async |need| {
-        let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
-        coordinate::read_into_own_copy(node, *partition, key, need, deadline).await
+        let timeout = node.0.env.now() + Duration::from_millis(REQUEST_MS);
+        let found = coordinate::read_into_own_copy(node, *partition, key, need, timeout).await;
+        (found, node.0.env.now() >= timeout)
     };
-    let mut found = read(need).await;
-    if found.is_err() && r < need {
-        found = read(r).await;
-    }
-    match found {
-        // A write that replaces everything needs no answers.
-        Err(_) if wanted.read == Read::Nothing => Ok(own.unwrap_or_default()),
-        found => found.map_err(Box::new),
+    loop {
+        let (mut found, mut has_timed_out) = read(need).await;
+        if found.is_err() && r < need {
+            (found, has_timed_out) = read(r).await;
+        }
+        match found {
+            // A write that replaces everything needs no answers.
+            Err(_) if wanted.read == Read::Nothing => return Ok(own.unwrap_or_default()),
+            // Homes that still answer pings are only overloaded. The round releases its locks at its deadline.
+            Err(_)
+                if has_timed_out
+                    && coordinate::answering_homes(node, *partition) >= r
+                    && node.0.locks.has(lock.owner) => {}
+            found => return found.map_err(Box::new),
+        }
     }
 }
 

@@ -61,6 +61,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
     (Bug::StampAtHome, "rounds::a_change_has_the_stamp_of_its_round_however_late_it_is_stored"),
     (Bug::CommitsNotKept, "rounds::a_node_that_has_a_commit_finishes_it_when_its_executor_is_lost"),
     (Bug::AgeRenewed, "rounds::a_wounded_round_begins_again_with_its_old_age"),
+    (Bug::LockToOldNode, "rounds::a_node_of_an_older_release_gets_no_lock_request"),
     (Bug::ExpiredSinceRun, "rounds::a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock"),
 ];
 

@@ -9,7 +9,7 @@ use gramme_node::Event;
 use gramme_node::request::Request;
 use gramme_wire::resp::Reply;
 use gramme_wire::transact::{
-    Change, Command, Commit, Grant, Granted, Insist, Lock, Read, Recover, Run, Transact, Wanted,
+    Change, Command, Commit, Grant, Granted, Insist, Latest, Lock, Read, Recover, Run, Transact, Wanted,
 };
 use gramme_wire::{Body, PeerRequest};
 use std::sync::Arc;
@@ -54,7 +54,15 @@ fn round(story: &Story) -> Owner {
 
 /// That round locks the key `k`, for which the node must become the primary. The members accept its term with this clock.
 fn lock_at_new_primary(story: &Story, clock: Stamp) -> Granted {
-    let (owner, keys) = (round(story), vec![Wanted { key: key("k"), read: Read::Nothing, base: None }]);
+    granted_in(&request_lock(story, round(story), wanted(Read::Nothing, Latest::Unknown), clock)).unwrap()
+}
+
+fn wanted(read: Read, latest: Latest) -> Vec<Wanted> {
+    vec![Wanted { key: key("k"), read, base: None, latest }]
+}
+
+/// Returns what the node has sent once it is the primary.
+fn request_lock(story: &Story, owner: Owner, keys: Vec<Wanted>, clock: Stamp) -> Vec<Said> {
     let lock = Lock {
         owner,
         exclusive: true,
@@ -65,13 +73,17 @@ fn lock_at_new_primary(story: &Story, clock: Stamp) -> Granted {
         bytes_max: 1 << 20,
         keys,
     };
-    let (_, recover) = recover_in(&exchange(story, owner.executor.node, Transact::Lock(lock))).unwrap();
+    let request = PeerRequest::Transact { shard: 0, message: Box::new(Transact::Lock(lock)) };
+    story.peer_says(owner.executor.node, story.world.now_ms(), 10_000_000, request);
+    story.pass_ms(1);
+    let (_, recover) = recover_in(&story.heard()).unwrap();
     let accepted = Transact::Recovered { clock, terms: vec![(PARTITION, recover.terms[0].1, None)] };
-    let sent: Vec<Said> =
-        story.others().into_iter().flat_map(|member| exchange(story, member, accepted.clone())).collect();
-    find(&sent, |message| if let Transact::Granted(granted) = message { Some(granted) } else { None })
-        .unwrap()
-        .1
+    story.others().into_iter().flat_map(|member| exchange(story, member, accepted.clone())).collect()
+}
+
+fn granted_in(sent: &[Said]) -> Option<Granted> {
+    find(sent, |message| if let Transact::Granted(granted) = message { Some(granted) } else { None })
+        .map(|(_, granted)| granted)
 }
 
 /// That round's commit of a transaction that sets `k` at this primary.
@@ -198,4 +210,49 @@ fn a_script_runs_again_if_a_value_expires_while_it_waits_for_another_lock() {
         if let Transact::Ran { result, .. } = message { Some(result.unwrap().replies) } else { None }
     };
     assert_eq!(find(&grant(other_lock, None), replies), Some((door, vec![Reply::Integer(0)])));
+}
+
+#[test]
+fn a_primary_keeps_reading_while_overloaded_homes_answer_only_pings() {
+    let story = Story::at_home();
+    request_lock(&story, round(&story), wanted(Read::Value, Latest::Unknown), Stamp(0));
+    story.pass_ms(1_400);
+    let sent = story.heard();
+    assert!(granted_in(&sent).is_none(), "a failed grant would fail all commands of the round");
+    let is_heartbeat = |message| matches!(message, Transact::Blocked { .. }).then_some(());
+    assert!(find(&sent, is_heartbeat).is_some(), "the executor need not repeat its request");
+    let record = foreign(7, 1, "value");
+    for read in sent.iter().filter(|said| word(&said.body) == "read" && story.list[1..3].contains(&said.to)) {
+        story.answers(read, holds(&record));
+    }
+    story.pass_ms(1);
+    let (_, grant) = granted_in(&story.heard()).unwrap().grants.remove(0);
+    assert_eq!(grant.unwrap().value.unwrap().dot, record.siblings()[0].dot);
+}
+
+#[test]
+fn a_node_of_an_older_release_gets_no_lock_request() {
+    let story = Story::at_second_home();
+    let outdated = story.list[0];
+    story.world.outdated.borrow_mut().insert(outdated);
+    let _reply = story.asks(Request::Run(Box::new(run(&["MSET", "a", "1", "b", "2"]))));
+    story.pass_ms(50);
+    let words = story.heard_words();
+    assert!(words.iter().any(|(_, word)| *word == "transact"), "the round goes on with other nodes");
+    assert!(!words.contains(&(outdated, "transact")));
+}
+
+#[test]
+fn an_executor_that_is_a_home_spares_the_primary_its_check() {
+    let sent_for = |executor: usize, latest| {
+        let story = Story::at_home();
+        let owner = Owner { executor: Address { node: story.list[executor], shard: 0 }, ..round(&story) };
+        let sent = request_lock(&story, owner, wanted(Read::Value, latest), Stamp(0));
+        let has_sent = |kind| sent.iter().any(|said| word(&said.body) == kind);
+        (has_sent("check"), has_sent("read"), granted_in(&sent).is_some())
+    };
+    let unseen = Latest::Write(foreign(7, 1, "put over HTTP").siblings()[0].dot);
+    assert_eq!(sent_for(1, Latest::Nothing), (false, false, true));
+    assert_eq!(sent_for(1, unseen), (false, true, false), "the primary fetches what it lacks");
+    assert_eq!(sent_for(3, Latest::Nothing), (true, false, false), "that node is no home");
 }

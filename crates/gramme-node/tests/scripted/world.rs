@@ -388,6 +388,8 @@ pub struct World {
     reader: RefCell<Option<Waker>>,
     said: RefCell<Vec<Said>>,
     pub unreachable: RefCell<BTreeSet<NodeId>>,
+    /// Peers of release 5ab0ddf3. Their connections take no message that needs a later feature.
+    pub outdated: RefCell<BTreeSet<NodeId>>,
     /// Peers that do not answer pings; the rest is the story's to leave unanswered.
     pub frozen: RefCell<BTreeSet<NodeId>>,
     pub probes: RefCell<Vec<Probe>>,
@@ -411,6 +413,7 @@ impl Wake for Alarm {
 impl World {
     fn new(memory: MemoryEngine, dice: u64) -> Rc<World> {
         Rc::new(World {
+            outdated: RefCell::default(),
             peers_lose: Cell::new(0),
             peers_ahead_ms: Cell::new(0),
             wall_ahead_ms: Cell::new(0),

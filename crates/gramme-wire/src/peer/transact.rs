@@ -24,7 +24,7 @@ structs! {
     Taken { key, kind, elements }
     Claim { id, ticket, taken }
     Lock { owner, exclusive, is_slow, insist, r, w, bytes_max, keys }
-    Wanted { key, read, base }
+    Wanted { key, read, base, latest }
     Granted { owner, clock, now_ms, batch, is_too_large, grants }
     Grant { read, value, changes, tag, clock, refusal }
     Commit { owner, stamp, now_ms, changes, again, is_last, batch, ended_below }

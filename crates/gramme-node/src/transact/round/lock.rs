@@ -6,6 +6,7 @@ use crate::probe::Probe;
 use crate::shard::fetch;
 use crate::shard::state::Mail;
 use crate::store::rows::{self, KIND_DATA};
+use crate::transact::read::latest_in;
 use crate::transact::watch::{PROBE_AFTER, unless_lost};
 use crate::transact::{send_by, shard_of};
 use gramme_commands::round::Locked;
@@ -13,7 +14,7 @@ use gramme_core::collection::elements_of;
 use gramme_core::limits::{LOCK_KEYS_MAX, RESP_COMMAND_BYTES_MAX};
 use gramme_core::locks::Address;
 use gramme_core::{Content, Key, NodeId, PartitionId, Record};
-use gramme_wire::transact::{Grant, Granted, Insist, Lock, Read, Run, Transact, Wanted};
+use gramme_wire::transact::{Grant, Granted, Insist, Latest, Lock, Read, Run, Transact, Wanted};
 use gramme_wire::{Failure, Reason};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -115,12 +116,16 @@ impl Round {
             let base = is_remote
                 .then(|| node.0.store.base(&rows::key_row(request.partition, KIND_DATA, key)))
                 .flatten();
+            let spares_check = request.node != node.id()
+                && request.read != Read::Nothing
+                && node.live().plain_homes(request.partition).is_some();
             let to = Address { node: request.node, shard: shard_of(&node, request.partition) as u8 };
             let (_, keys) = messages.entry((to, request.insist)).or_insert((request.partition, Vec::new()));
             keys.push(Wanted {
                 key: key.clone(),
                 read: request.read,
                 base: base.map(|elements| elements.checksum()),
+                latest: if spares_check { latest_in(&node, request.partition, key) } else { Latest::Unknown },
             });
         }
         let Some(run) = self.jobs.first().map(|job| job.program.run().clone()) else { return };

@@ -1,6 +1,7 @@
 //! The clock, network and randomness that the node of a story gets.
 
 use super::*;
+use gramme_wire::hello::COMMANDS;
 
 #[derive(Clone)]
 pub struct ScriptEnv(pub Rc<World>);
@@ -39,7 +40,8 @@ impl Runtime for ScriptEnv {
     }
 
     fn send(&self, to: NodeId, message: Message) -> bool {
-        if self.0.unreachable.borrow().contains(&to) {
+        let is_too_new = message.body.wants() & COMMANDS != 0 && self.0.outdated.borrow().contains(&to);
+        if is_too_new || self.0.unreachable.borrow().contains(&to) {
             return false;
         }
         let Message { correlation, body, partition, .. } = message;

@@ -143,12 +143,16 @@ fn one_of_each_reply() -> Vec<Reply> {
         Reply::Error("ERR syntax error".into()),
         Reply::Unsupported("no such option".into()),
         Reply::Failed(failure()),
+        Reply::VerbatimWithFormat("mkd:*text*".into()),
+        Reply::BigNumber("12345678901234567890123".into()),
     ]
 }
 
 fn about_locks() -> Vec<(&'static str, Transact)> {
     let wanted = [("a", Read::Nothing, None), ("b", Read::Presence, None), ("c", Read::Value, Some(9))];
-    let keys = wanted.map(|(name, read, base)| Wanted { key: key(name), read, base }).into();
+    let keys = wanted
+        .map(|(name, read, base)| Wanted { key: key(name), read, base, latest: Latest::Nothing })
+        .into();
     let shared = Lock {
         owner: OWNER,
         exclusive: false,
