@@ -350,7 +350,7 @@ impl Record {
     }
 
     /// Whether readers merge the siblings to one value.
-    fn merges(&self) -> bool {
+    pub fn merges(&self) -> bool {
         counter::has_runs(self)
             || collection::has_seen(self)
             || hyperloglog::siblings::expires_ms(self).is_some()

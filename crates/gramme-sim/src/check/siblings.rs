@@ -11,6 +11,10 @@ pub const RULE: &str = "siblings";
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (place, key, record) in evidence.observations() {
+        // Two primaries may each store the same change of a counter or a collection. Readers merge the copies.
+        if record.merges() {
+            continue;
+        }
         let mut writes: BTreeSet<(RequestId, u64)> = BTreeSet::new();
         if let Some(twin) = record.siblings().iter().find(|s| !writes.insert((s.request, s.checksum))) {
             let text =
