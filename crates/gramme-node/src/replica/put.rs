@@ -277,10 +277,14 @@ impl Replica {
 }
 
 /// Whether a put would do harm at a replica that lacks what its client has read. A new time to live would be stored with an old
-/// value, a removal would miss its elements, and an edit would start a collection anew whose expiry was postponed.
+/// value, an addition would replace others without counting them, a removal would miss its elements, and an edit would start a
+/// collection anew whose expiry was postponed.
 fn needs_latest(op: &Op, local: &Record, now_ms: u64) -> bool {
     let has_expired = || local.expires_ms().is_some_and(|at| at <= now_ms);
-    op.kept_stamp().is_some() || op.removes_elements() || op.is_for_collection() && has_expired()
+    op.kept_stamp().is_some()
+        || matches!(op, Op::Add { .. })
+        || op.removes_elements()
+        || op.is_for_collection() && has_expired()
 }
 
 /// Whether another client has written since the coordinator checked the put's condition against `found`.
