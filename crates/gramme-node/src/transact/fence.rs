@@ -46,9 +46,11 @@ pub(super) async fn fence<'n>(
     if is_stored {
         return begin(node, partition, put, commit, true).await;
     }
-    let mut seen = place.earlier_writes();
-    put.context.iter().for_each(|context| seen.join(&context.clock));
+    let read = put.context.as_ref().map(|context| context.clock.clone()).unwrap_or_default();
+    let mut seen = place.earlier_writes(&read);
+    seen.join(&read);
     if !record.siblings().iter().all(|sibling| seen.covers(sibling.dot)) {
+        place.refused();
         // The later writes may be built on this very change.
         return Err(Failure::maybe_applied(Reason::Unexpected));
     }
@@ -66,7 +68,7 @@ pub(super) async fn fence<'n>(
     if let Some(home) = node.home(partition)
         && let Ok(stored) = node.0.store.latest(&home.row(key)).await
     {
-        place.passed(Context::clock_of(stored.record()));
+        place.passed(read, Context::clock_of(stored.record()));
     }
     Ok(begun)
 }

@@ -21,10 +21,17 @@ pub(crate) struct Fences {
 struct Line {
     /// The stamps of the waiting changes. A change that several nodes have sent is here several times.
     waiting: Vec<Stamp>,
-    /// The stamp of each change that has passed, with the key's clock after it.
-    passed: Vec<(Stamp, Clock)>,
+    passed: Vec<Passed>,
     /// The key's lock, from when a change has got it until the last one leaves.
     lock: Option<LocalLock>,
+}
+
+struct Passed {
+    stamp: Stamp,
+    /// What its round had read.
+    read: Clock,
+    /// The key's clock after it.
+    written: Clock,
 }
 
 /// A change in its line. It leaves when this is dropped.
@@ -54,20 +61,24 @@ impl Place {
         self.with_line(|line| line.lock = Some(lock));
     }
 
-    /// Returns the writes of the earlier changes that have passed. This one's round saw them, under other dots.
-    pub(crate) fn earlier_writes(&self) -> Clock {
+    /// Returns the writes of the earlier changes that this one's round saw, under other dots. If it has read no more than an earlier
+    /// round had, their primary did not store that round's change.
+    pub(crate) fn earlier_writes(&self, read: &Clock) -> Clock {
         let mut all = Clock::default();
         self.with_line(|line| {
-            line.passed
-                .iter()
-                .filter(|(stamp, _)| *stamp < self.stamp)
-                .for_each(|(_, clock)| all.join(clock));
+            let is_seen = |passed: &&Passed| passed.stamp < self.stamp && !passed.read.contains(read);
+            line.passed.iter().filter(is_seen).for_each(|passed| all.join(&passed.written));
         });
         all
     }
 
-    pub(crate) fn passed(&self, clock: Clock) {
-        self.with_line(|line| line.passed.push((self.stamp, clock)));
+    pub(crate) fn passed(&self, read: Clock, written: Clock) {
+        self.with_line(|line| line.passed.push(Passed { stamp: self.stamp, read, written }));
+    }
+
+    /// Notes that this change has missed a write. Later ones may be built on it, and have then missed that write too.
+    pub(crate) fn refused(&self) {
+        self.with_line(|line| line.passed.clear());
     }
 
     fn with_line<T>(&self, work: impl FnOnce(&mut Line) -> T) -> T {
@@ -101,18 +112,27 @@ mod tests {
     use super::*;
     use gramme_core::{Dot, Incarnation};
 
+    fn clock(incarnation: u64) -> Clock {
+        let mut clock = Clock::default();
+        clock.add_dot(Dot::new(Incarnation(incarnation), 1));
+        clock
+    }
+
     #[test]
     fn changes_pass_by_their_stamps_and_see_only_what_earlier_ones_wrote() {
         let (fences, key) = (Rc::<Fences>::default(), Key::new("default", b"k").expect("a sound key"));
         let [later, earlier, copy] = [2, 1, 1].map(|stamp| fences.line_up(&key, Stamp(stamp)));
         assert!(earlier.is_first() && !later.is_first());
-        let (mut clock, dot) = (Clock::default(), Dot::new(Incarnation(1), 1));
-        clock.add_dot(dot);
-        earlier.passed(clock);
+        let (nothing, at_lost_primary, here) = (Clock::default(), clock(1), clock(2));
+        earlier.passed(nothing.clone(), here.clone());
         drop(earlier);
-        assert!(!copy.earlier_writes().covers(dot), "an addition must not count twice");
+        assert_eq!(copy.earlier_writes(&at_lost_primary), nothing, "an addition must not count twice");
         drop(copy);
-        assert!(later.is_first() && later.earlier_writes().covers(dot));
+        assert!(later.is_first());
+        assert_eq!(later.earlier_writes(&at_lost_primary), here);
+        assert_eq!(later.earlier_writes(&nothing), nothing, "this round has not seen the earlier change");
+        later.refused();
+        assert_eq!(later.earlier_writes(&at_lost_primary), nothing);
         drop(later);
         assert!(fences.lines.borrow().is_empty());
     }
