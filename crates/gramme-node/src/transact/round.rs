@@ -31,7 +31,7 @@ pub(super) struct Round {
     /// The queue that waits for this round.
     queue: Option<QueueName>,
     place: Place,
-    /// The nodes that cannot take this round's writes.
+    /// The nodes that cannot take this attempt's writes.
     avoided: Vec<NodeId>,
     attempt: Attempt,
 }
@@ -245,6 +245,8 @@ impl Round {
     fn begin_again(&mut self) {
         self.note_late_grants();
         self.release();
+        // Otherwise this round would go on making the next homes take over, and the other rounds the first ones.
+        self.avoided.clear();
         self.attempt = Attempt::default();
         self.owner.attempt += 1;
         self.mailbox.attempt.set(self.owner.attempt);
