@@ -90,6 +90,8 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
         if lock.is_slow {
             tenure.slow_from = now;
         }
+        // The timer may have stopped during a takeover. Without it, the locks of a round that has ended would stay for good.
+        node.0.rounds.keep_ticking();
         wound(node, locks.request(owner, lock.exclusive, named(), tenure));
         if !locks.table.borrow().is_waiting(owner) {
             return true;
