@@ -55,9 +55,22 @@ impl Node {
 
     /// Whether this node can store writes. Otherwise it leaves its partitions to their next homes.
     pub(crate) fn is_fit(&self) -> bool {
+        self.takes_writes() && self.0.store.stalls_for() < Duration::from_millis(SILENCE_MS)
+    }
+
+    /// Whether this node serves a partition although its disk has stalled lately. It does as the last home in reach, since the next
+    /// primary would be a fallback, which takes no additions. Disks on shared storage stall together.
+    pub(crate) fn is_last_resort(&self, partition: PartitionId) -> bool {
+        let live = self.live();
+        let mut homes = live.reads().homes(partition).iter().copied();
+        homes.rfind(|&home| !live.is_lost(home) && self.reaches(home)) == Some(self.id())
+            && self.takes_writes()
+            && !self.0.store.is_stalled()
+    }
+
+    fn takes_writes(&self) -> bool {
         let store = &self.0.store;
-        let has_room = store.check().is_ok() && !store.is_full() && !store.is_under(Pressure::Full);
-        has_room && !self.is_leaving() && store.stalls_for() < Duration::from_millis(SILENCE_MS)
+        store.check().is_ok() && !store.is_full() && !store.is_under(Pressure::Full) && !self.is_leaving()
     }
 
     /// Whether a GET may count on this node's copy of a key: no transaction is about to change it.

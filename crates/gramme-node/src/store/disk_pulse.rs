@@ -45,6 +45,11 @@ impl DiskPulse {
         }
     }
 
+    /// Whether the commit in progress stalls.
+    pub(crate) fn is_stalled(&self, now: Mono) -> bool {
+        self.began.is_some_and(|began| self.is_stall(now.since(began)))
+    }
+
     fn is_stall(&self, took: Duration) -> bool {
         took > (self.usual * TIMES_SLOWER).max(STALL_MIN)
     }

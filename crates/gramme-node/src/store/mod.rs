@@ -187,6 +187,10 @@ impl Store {
         self.disk.borrow().stalls_for(self.env.now())
     }
 
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.disk.borrow().is_stalled(self.env.now())
+    }
+
     /// Returns the latest state of a row, durable or not, for a caller that will change it. The caller must hold the
     /// row's lock, from [`Store::lock`].
     pub(crate) async fn latest(&self, row: &Bytes) -> Result<Rc<StoredRecord>, EngineError> {

@@ -11,17 +11,20 @@ mod lock;
 mod thread;
 
 use super::{queue, send};
+use crate::env::Mono;
 use crate::probe::Probe;
 use crate::shard::Node;
 use crate::shard::state::{Job, Mail, Mailbox, QueueName};
-use gramme_commands::round::{Executed, Locks, Outcome};
+use gramme_commands::round::{Executed, Finished, Locks, Outcome};
 use gramme_core::locks::{Address, Owner};
 use gramme_core::{Key, NodeId, Stamp};
-use gramme_wire::Reason;
+use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Read, Transact};
+use gramme_wire::{Failure, Reason};
 use lock::Request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
 pub(super) struct Round {
     node: Node,
@@ -31,6 +34,7 @@ pub(super) struct Round {
     /// The queue that waits for this round.
     queue: Option<QueueName>,
     place: Place,
+    began: Mono,
     /// The nodes that cannot take this attempt's writes.
     avoided: Vec<NodeId>,
     attempt: Attempt,
@@ -68,6 +72,8 @@ enum Setback {
     Retry,
     /// The values are too many to be read at once.
     TooLarge,
+    /// A command would fail for a reason that should pass soon.
+    Unavailable,
 }
 
 impl Round {
@@ -77,7 +83,8 @@ impl Round {
         node.0.rounds.mailboxes.borrow_mut().insert(owner.round, mailbox.clone());
         node.0.rounds.keep_ticking();
         let (place, avoided, attempt) = (Place::Shard, Vec::new(), Attempt::default());
-        Round { node: node.clone(), owner, mailbox, jobs, queue, place, avoided, attempt }
+        let began = node.0.env.now();
+        Round { node: node.clone(), owner, mailbox, jobs, queue, place, began, avoided, attempt }
     }
 
     pub(super) async fn run(mut self) {
@@ -97,6 +104,10 @@ impl Round {
                 Err(Setback::TooLarge) => {
                     self.begin_again();
                     self.divide();
+                }
+                Err(Setback::Unavailable) => {
+                    self.begin_again();
+                    node.0.env.sleep_until(node.0.env.now() + UNAVAILABLE_PAUSE).await;
                 }
             }
         }
@@ -125,6 +136,8 @@ impl Round {
                 if runs >= GUESSING_RUNS_MAX && self.place == Place::Shard {
                     self.move_searching_scripts(&executed);
                 }
+            } else if self.is_briefly_unavailable(&executed) {
+                return Err(Setback::Unavailable);
             } else if self.confirm_claims(&executed).await? {
                 return Ok((executed, later_ms));
             }
@@ -166,6 +179,24 @@ impl Round {
         let values = locks.values().filter_map(|locked| locked.grant.as_ref().ok()?.value.as_ref());
         new.iter().all(is_as_guessed)
             && (time.is_empty() || !values.filter_map(|value| value.expires_ms()).any(expires))
+    }
+
+    /// Whether a command has failed for lack of nodes, although all are in reach. A fetch may have failed, or the homes' disks have
+    /// stalled and a fallback, which takes no additions, has stood in.
+    fn is_briefly_unavailable(&self, executed: &Executed) -> bool {
+        let is_unavailable = |failure: &Failure| failure.reason == Reason::Unavailable;
+        let has_failed = |outcome: &Outcome| match outcome {
+            Outcome::Finished(Finished { result: Ok(ran), .. }) => ran
+                .replies
+                .iter()
+                .any(|reply| matches!(reply, Reply::Failed(failure) if is_unavailable(failure))),
+            Outcome::Finished(Finished { result: Err(failure), .. }) => is_unavailable(failure),
+            Outcome::Deferred | Outcome::Slow => false,
+        };
+        let node = &self.node;
+        executed.outcomes.iter().any(has_failed)
+            && node.0.env.now().since(self.began) < UNAVAILABLE_RETRY
+            && node.live().members().iter().all(|&member| node.reaches(member))
     }
 
     /// Gives the jobs that have not run in this round rounds of their own.
@@ -281,7 +312,7 @@ impl Round {
         });
     }
 
-    fn deadline(&self) -> crate::env::Mono {
+    fn deadline(&self) -> Mono {
         self.jobs.iter().map(|job| job.deadline).min().unwrap_or_default()
     }
 
@@ -293,3 +324,6 @@ impl Round {
 
 /// After so many runs with wrong guesses, a script waits for the lock of each new key.
 const GUESSING_RUNS_MAX: usize = 3;
+/// How long a round tries again while a command is briefly unavailable, and how long it pauses each time.
+const UNAVAILABLE_RETRY: Duration = Duration::from_secs(3);
+const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);

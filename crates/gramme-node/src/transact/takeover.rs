@@ -34,7 +34,8 @@ pub(super) fn standing(
     is_fit: bool,
 ) -> Standing {
     let is_primary = node.is_primary(partition);
-    if !is_fit && insist != Insist::Always && (writes || !is_primary || node.is_leaving()) {
+    let declines = !is_fit && insist != Insist::Always && !node.is_last_resort(partition);
+    if declines && (writes || !is_primary || node.is_leaving()) {
         return Standing::Moved(None);
     }
     if is_primary {
