@@ -175,6 +175,9 @@ impl Connection {
             }
             // This makes the runtime poll its sockets.
             tokio::task::yield_now().await;
+            if self.is_urgent.get() {
+                return;
+            }
             self.run_ready_tasks().await;
             if self.queued_messages.get() == before {
                 return;
