@@ -53,8 +53,8 @@ impl Mix {
         Mix::Visitors,
         Mix::Stream,
     ];
-    /// All but the last, which a cluster refuses before its upgrade to formats 3.
-    pub const OF_FORMATS_2: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 1).0;
+    /// All but the last two, whose HyperLogLogs and consumer groups a cluster refuses before its upgrade to formats 3.
+    pub const OF_FORMATS_2: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 2).0;
 
     pub fn as_str(self) -> &'static str {
         match self {
