@@ -34,7 +34,7 @@ fn connect(gramme: &Local, node: u16) -> Connection {
 
 /// The ACL rules that the manual recommends.
 fn documented_permissions() -> &'static str {
-    let manual = include_str!("../../../../../docs/moving-from-redis.md");
+    let manual = include_str!("../../../../docs/moving-from-redis.md");
     manual.lines().find_map(|line| line.strip_prefix("ACL SETUSER import on >PASSWORD ")).unwrap()
 }
 
