@@ -8,8 +8,8 @@
 
 use crate::directory::{Kind, OpenError, refused, sync_directories, sync_directory, write_format};
 use crate::engine::{AnyEngine, Batch, Engine, EngineError, Scan};
+use crate::fjall::journal::remove_clean_mark;
 use crate::fjall::{FjallEngine, FjallOptions};
-use crate::journal::remove_clean_mark;
 use crate::log::{LogEngine, LogOptions};
 use bytes::Bytes;
 use std::collections::VecDeque;

@@ -9,19 +9,30 @@
 //! further writes. While only the reserve is left, callers should write nothing but what makes room
 //! ([`Engine::is_short_of_room`]). After a failed sync the engine refuses every write.
 
+mod damage;
+mod journal;
+mod manifest;
+mod merging;
+mod rows;
+mod space;
+mod stored_options;
+mod suspicion;
+mod tables;
+mod writer;
+
 use crate::committer::{Bounds, Committer};
 use crate::directory::{Directory, Kind, sync_directories, sync_directory};
 pub use crate::directory::{FORMAT_VERSION, OpenError};
 use crate::engine::{Batch, Engine, EngineError, Page, Scan, Stats};
-pub use crate::journal::JournalCheck;
-use crate::journal::{check, remove_clean_mark, write_clean_mark};
-pub use crate::merging::MERGE_PUT_OFF;
-use crate::merging::{MERGING_THREAD, Merger, Merging};
+pub use crate::fjall::journal::JournalCheck;
+use crate::fjall::journal::{check, remove_clean_mark, write_clean_mark};
+pub use crate::fjall::merging::MERGE_PUT_OFF;
+use crate::fjall::merging::{MERGING_THREAD, Merger, Merging};
+use crate::fjall::rows::open_rows;
+use crate::fjall::space::Space;
+use crate::fjall::suspicion::{clear_suspicion, is_suspect, suspect};
+use crate::fjall::writer::Writer;
 use crate::read_pool::ReadPool;
-use crate::rows::open_rows;
-use crate::space::Space;
-use crate::suspicion::{clear_suspicion, is_suspect, suspect};
-use crate::writer::Writer;
 use bytes::Bytes;
 use std::future::Future;
 use std::path::PathBuf;
@@ -104,7 +115,7 @@ impl FjallEngine {
     pub fn open(options: FjallOptions) -> Result<FjallEngine, OpenError> {
         let directory = Directory::open(&options.path, Kind::Fjall)?;
         let journal_check = check(&options.path, &directory.database_path())?;
-        crate::manifest::check(&options.path, &directory.database_path())?;
+        crate::fjall::manifest::check(&options.path, &directory.database_path())?;
         let merging = Arc::new(Merging::new(Space::new(&options.path, options.reserve_bytes)));
         let rows = open_rows(&options, &directory.database_path(), &merging)?;
         if is_suspect(&options.path) {

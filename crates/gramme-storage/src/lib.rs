@@ -14,34 +14,14 @@ pub mod conformance;
 mod committer;
 #[cfg(feature = "fjall")]
 pub mod convert;
-#[cfg(feature = "fjall")]
-mod damage;
 #[cfg(feature = "log")]
 pub mod directory;
 #[cfg(feature = "fjall")]
 pub mod fjall;
-#[cfg(feature = "fjall")]
-mod journal;
 #[cfg(feature = "log")]
 pub mod log;
-#[cfg(feature = "fjall")]
-mod manifest;
-#[cfg(feature = "fjall")]
-mod merging;
 #[cfg(feature = "log")]
 mod read_pool;
-#[cfg(feature = "fjall")]
-mod rows;
-#[cfg(feature = "fjall")]
-mod space;
-#[cfg(feature = "fjall")]
-mod stored_options;
-#[cfg(feature = "fjall")]
-mod suspicion;
-#[cfg(feature = "fjall")]
-mod tables;
-#[cfg(feature = "fjall")]
-mod writer;
 
 pub use engine::{
     AnyEngine, Batch, Change, Engine, EngineError, LOSS_ROW, NODE_ROWS, Page, Pending, Scan, Stats,

@@ -3,8 +3,8 @@
 use crate::committer::{Fault, Log, NotAppended};
 use crate::engine::{Batch, Change};
 use crate::fjall::FjallOptions;
-use crate::merging::{Merging, NEW_TABLES_MAX};
-use crate::rows::Rows;
+use crate::fjall::merging::{Merging, NEW_TABLES_MAX};
+use crate::fjall::rows::Rows;
 use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode, Slice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::fjall::FjallOptions;
-use crate::rows::open_rows;
+use crate::fjall::rows::open_rows;
 use std::path::Path;
 
 /// Returns a merger for a store with this many new tables of the same keys.

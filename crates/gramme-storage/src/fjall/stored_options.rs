@@ -2,7 +2,7 @@
 //! reads them back at each opening. The database's builder offers no way to change them later.
 //!
 //! The option is the number of new tables at which the database merges by itself. In stores of the first release this
-//! is 4. With 4, the database would merge at the same time as [`crate::merging`], on its one thread, which must write
+//! is 4. With 4, the database would merge at the same time as [`crate::fjall::merging`], on its one thread, which must write
 //! tables out. The first release can still open a store with the new number; it then merges more rarely.
 //!
 //! ```text

@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn the_golden_clean_mark_is_read_and_written() {
-        let golden = include_bytes!("../tests/golden/CLEAN-1");
+        let golden = include_bytes!("../../tests/golden/CLEAN-1");
         assert_eq!(clean_bytes(7, 123_456), *golden);
         let place = tempfile::tempdir().unwrap();
         fs::write(place.path().join("CLEAN"), golden).unwrap();

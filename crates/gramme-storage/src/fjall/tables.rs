@@ -2,8 +2,8 @@
 //!
 //! This module uses parts of fjall that its documentation hides, so Cargo.toml pins fjall's version.
 
-use crate::merging::{MERGES_FROM, TABLE_BYTES};
-use crate::rows::Rows;
+use crate::fjall::merging::{MERGES_FROM, TABLE_BYTES};
+use crate::fjall::rows::Rows;
 use ::fjall::compaction::Leveled;
 use ::fjall::{AbstractTree, LsmError};
 use std::collections::HashSet;

@@ -1,12 +1,12 @@
 //! Reads rows and pages from the database's one keyspace, and continues behind damaged bytes.
 
-use crate::damage::first_readable;
 use crate::directory::OpenError;
 use crate::engine::{EngineError, Page, Scan, first_key_after};
 use crate::fjall::FjallOptions;
-use crate::merging::{DATABASE_MERGES_FROM, Guard, Merging};
+use crate::fjall::damage::first_readable;
+use crate::fjall::merging::{DATABASE_MERGES_FROM, Guard, Merging};
+use crate::fjall::stored_options::put_off_merging;
 use crate::read_pool::Tables;
-use crate::stored_options::put_off_merging;
 use ::fjall::compaction::Leveled;
 use ::fjall::{Database, Keyspace, KeyspaceCreateOptions, LsmError, Readable};
 use bytes::Bytes;

@@ -12,8 +12,8 @@
 //! Invariant: a merge stops before it leaves less free space than `floor_bytes` of [`Space`].
 
 use crate::committer::Fault;
-use crate::rows::Rows;
-use crate::space::Space;
+use crate::fjall::rows::Rows;
+use crate::fjall::space::Space;
 use ::fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
