@@ -1,6 +1,6 @@
 //! Coordinates the requests of clients, with one short flow per kind of request.
 //!
-//! [`plain`] serves gets and puts for which nothing is unusual. Otherwise [`get`](get::get) asks the R best replicas, and
+//! [`fast_path`] serves gets and puts for which nothing is unusual. Otherwise [`get`](get::get) asks the R best replicas, and
 //! [`put`](put::put) writes here and to all homes. [`list`](list::list) joins pages of R replicas. None of them retries on
 //! behalf of a client: only clients retry, once, with the same request id.
 
@@ -9,11 +9,11 @@ mod condition;
 mod confirm;
 mod copy;
 mod explain;
+mod fast_path;
 mod forward;
 mod get;
 mod list;
 mod locate;
-mod plain;
 mod primary;
 mod put;
 mod quorums;
@@ -25,9 +25,9 @@ mod watch;
 
 pub(crate) use confirm::{confirm, confirm_here};
 pub(crate) use copy::copy;
+pub(crate) use fast_path::{answered, get, get_with, lost, put as plain_put, watch_for_ever};
 pub(crate) use list::list;
 pub(crate) use locate::locate;
-pub(crate) use plain::{answered, get, get_with, lost, put as plain_put, watch_for_ever};
 pub(crate) use primary::{
     Begun, answering_homes, begin_as_primary, bury_as_primary, can_reach_w, read_into_own_copy,
 };

@@ -12,7 +12,7 @@ mod large;
 
 use crate::coordinate::choose::readers;
 use crate::coordinate::explain::Explain;
-use crate::coordinate::plain::Left;
+use crate::coordinate::fast_path::Left;
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
 use crate::live::Live;

@@ -1,7 +1,7 @@
 //! The reads and writes of a key's primary, for Redis commands ([`crate::transact`]).
 
+use super::fast_path::{PlainPut, begin_put};
 use super::get::get_with;
-use super::plain::{PlainPut, begin_put};
 use super::put::{self, Origin, within_reach};
 use super::within;
 use crate::env::Mono;

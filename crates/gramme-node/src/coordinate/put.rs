@@ -10,8 +10,8 @@
 mod writing;
 
 use crate::coordinate::explain::Explain;
+use crate::coordinate::fast_path::Left;
 use crate::coordinate::get::get;
-use crate::coordinate::plain::Left;
 use crate::coordinate::quorums::Need;
 use crate::coordinate::{condition, within};
 use crate::env::Mono;

@@ -1,7 +1,7 @@
 //! Waits until W nodes have a put's record, and then until each home or a fallback in its place has it.
 
 use crate::coordinate::explain::Explain;
-use crate::coordinate::plain::Left;
+use crate::coordinate::fast_path::Left;
 use crate::coordinate::quorums::{Need, Quorums};
 use crate::coordinate::spread::{FILL_SEATS, Spread};
 use crate::env::Mono;
