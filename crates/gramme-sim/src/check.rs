@@ -5,9 +5,11 @@ pub mod conditions;
 pub mod convergence;
 pub mod counter;
 pub mod coverage;
+pub mod evidence;
 pub mod expiry;
 pub mod fields;
 pub mod frozen;
+pub mod history;
 pub mod lists;
 pub mod no_loss;
 pub mod phantom;
@@ -21,8 +23,8 @@ pub mod strict;
 pub mod told;
 pub mod watches;
 
-use crate::evidence::{Evidence, Violation};
-use crate::history::{History, PutOp};
+use crate::check::evidence::{Evidence, Violation};
+use crate::check::history::{History, PutOp};
 use gramme_core::{Content, Dot, Key, Outcome, Record, RequestId, Sibling};
 use std::collections::{BTreeMap, BTreeSet};
 

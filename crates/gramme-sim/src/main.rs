@@ -3,14 +3,17 @@
 mod tripwire;
 
 use clap::{Args, Parser, Subcommand};
-use gramme_sim::batch::{self, Failed, Kind, Outcome, Seeds};
-use gramme_sim::course::Facts;
-use gramme_sim::evidence::{Evidence, Violation};
-use gramme_sim::log::Trace;
-use gramme_sim::regression::{self, Regression};
-use gramme_sim::run::Plan;
+use gramme_sim::check::evidence::{Evidence, Violation};
+use gramme_sim::harness::batch;
+use gramme_sim::harness::batch::{Failed, Kind, Outcome, Seeds};
+use gramme_sim::harness::course::Facts;
+use gramme_sim::harness::regression;
+use gramme_sim::harness::regression::Regression;
+use gramme_sim::harness::run::Plan;
+use gramme_sim::harness::{meta, shrink};
 use gramme_sim::scenarios::{self, Scenario};
-use gramme_sim::{balance, meta, placement, shrink};
+use gramme_sim::studies::{balance, placement};
+use gramme_sim::world::log::Trace;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -134,7 +137,7 @@ enum Command {
         figure: Figure,
     },
     /// Serve one kind of request again and again, for a profiler.
-    Cost(gramme_sim::cost::CostArguments),
+    Cost(gramme_sim::studies::cost::CostArguments),
     /// Plant each deliberate fault in turn; the simulator must find each within its budget.
     #[cfg(planted)]
     Planted {
@@ -175,7 +178,7 @@ struct Run {
 fn main() -> ExitCode {
     tripwire::lay();
     #[cfg(planted)]
-    if let Err(what) = gramme_sim::planted::plant_what_is_asked_for() {
+    if let Err(what) = gramme_sim::harness::planted::plant_what_is_asked_for() {
         eprintln!("{what}");
         return ExitCode::from(2);
     }
@@ -207,7 +210,7 @@ fn main() -> ExitCode {
         }
         Command::Replay { files, orders, log } => replay(files, orders, log),
         Command::Walk(arguments) => return gramme_sim::model::run_cli(&arguments),
-        Command::Cost(arguments) => return gramme_sim::cost::run_cli(&arguments),
+        Command::Cost(arguments) => return gramme_sim::studies::cost::run_cli(&arguments),
         Command::Placement { runs, figure: Figure { first, json, out } } => {
             show_placement(&placement::figure(first, runs), json, out.as_deref())
         }
@@ -222,7 +225,7 @@ fn main() -> ExitCode {
         }
         #[cfg(planted)]
         Command::Planted { bug, budget, first, threads } => {
-            gramme_sim::planted::run_all(&bug, budget, first, threads)
+            gramme_sim::harness::planted::run_all(&bug, budget, first, threads)
         }
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }

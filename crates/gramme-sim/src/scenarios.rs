@@ -2,18 +2,20 @@
 //! cluster, the faults and the steps of the clients, and may demand more than the rules that hold for every run. Its
 //! runs have ordinary plans, which can be shrunk, kept and replayed. `docs/simulator.md` lists the scenarios.
 
+pub mod expectations;
+pub mod faults;
 mod load;
 mod redis;
 mod ring;
 
-use crate::course::Facts;
-use crate::evidence::{Evidence, Violation};
-use crate::knobs::{Class, Healer, Knobs};
-use crate::nemesis::{Fault, Timed};
-use crate::rng::Rng;
-use crate::run::Plan;
-use crate::script::Script;
+use crate::check::evidence::{Evidence, Violation};
+use crate::harness::course::Facts;
+use crate::harness::run::Plan;
+use crate::scenarios::faults::Script;
+use crate::workload::nemesis::{Fault, Timed};
+use crate::workload::options::{Class, Healer, Knobs};
 use crate::workload::{self, Action, Mix, Step};
+use crate::world::rng::Rng;
 use gramme_core::Outcome;
 use std::collections::BTreeMap;
 

@@ -7,7 +7,7 @@
 //! function has the signature that POSIX gives it, and passes its arguments on unchanged.
 #![allow(unsafe_code)]
 
-use gramme_sim::armed;
+use gramme_sim::world::armed;
 use std::backtrace::Backtrace;
 use std::ffi::{c_char, c_int, c_long, c_uint, c_void};
 
@@ -156,7 +156,7 @@ const EAGAIN: c_int = 11;
 
 #[cfg(test)]
 mod tests {
-    use gramme_sim::armed;
+    use gramme_sim::world::armed;
 
     fn caught(work: fn()) -> Option<String> {
         armed::while_armed(work);

@@ -4,8 +4,19 @@
 //! client has read before, as those of applications do; the others do not. There are three buckets: `carts` keeps
 //! siblings, in `default` the last write wins, and `own` has settings that change during the run.
 
-use crate::knobs::Knobs;
-use crate::rng::Rng;
+pub mod admin;
+pub mod client;
+pub mod counter;
+pub mod fields;
+pub mod last_reads;
+pub mod nemesis;
+pub mod options;
+pub mod queue;
+pub mod redis;
+pub mod watcher;
+
+use crate::workload::options::Knobs;
+use crate::world::rng::Rng;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

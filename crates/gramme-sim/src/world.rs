@@ -4,23 +4,34 @@
 //! sets the clock to the next event of the agenda and lets that event happen. Time in which nothing happens costs no
 //! CPU.
 //!
-//! Invariant: everything that happens follows from the seed and from the calls of the driver ([`crate::cluster`] and
-//! [`crate::course`]). The world ends every borrow of its state before it polls or drops a task, or wakes a waker.
+//! Invariant: everything that happens follows from the seed and from the calls of the driver ([`crate::harness::cluster`] and
+//! [`crate::harness::course`]). The world ends every borrow of its state before it polls or drops a task, or wakes a waker.
 //!
 //! The world does not know what runs on its hosts. The driver starts the nodes, and a node sees the world only through
-//! [`crate::env::SimEnv`].
+//! [`crate::world::env::SimEnv`].
 
+pub(crate) mod agenda;
+pub mod armed;
+pub mod clock;
+pub mod disk;
+pub mod engine;
+pub mod env;
+pub mod executor;
 mod hosts;
+pub mod log;
+pub mod net;
+pub mod rng;
+pub mod timer;
 
-use crate::agenda::{Agenda, Happening};
-use crate::armed;
-use crate::clock::HostClock;
-use crate::disk::{Disk, DiskProfile};
-use crate::executor::{Executor, Owner, Polled, Ready};
-use crate::log::{Log, Trace};
-use crate::net::{Consequences, Flight, Later, Net, NetProfile, Told};
-use crate::rng::Rng;
-use crate::timer::Timers;
+use crate::world::agenda::{Agenda, Happening};
+use crate::world::armed;
+use crate::world::clock::HostClock;
+use crate::world::disk::{Disk, DiskProfile};
+use crate::world::executor::{Executor, Owner, Polled, Ready};
+use crate::world::log::{Log, Trace};
+use crate::world::net::{Consequences, Flight, Later, Net, NetProfile, Told};
+use crate::world::rng::Rng;
+use crate::world::timer::Timers;
 use bytes::{Bytes, BytesMut};
 use gramme_core::NodeId;
 use gramme_node::{Event, Fact, Ring};
@@ -200,7 +211,7 @@ impl World {
     /// Writes into the log how often faults of the network and of disks took effect.
     pub fn count_bites(&self) {
         let mut log = self.log.borrow_mut();
-        let mut note = |bites: &crate::net::Bites| {
+        let mut note = |bites: &crate::world::net::Bites| {
             bites.iter().for_each(|(what, many)| log.count_many(what, *many));
         };
         note(&self.net.borrow().bites);
@@ -454,7 +465,7 @@ impl World {
             if let Polled::Panicked { name, message } = polled {
                 return self.fail(
                     "panic",
-                    format!("task '{name}' panicked at {}: {message}", crate::batch::panic_place()),
+                    format!("task '{name}' panicked at {}: {message}", crate::harness::batch::panic_place()),
                 );
             }
             if let Some(call) = armed::take_report() {

@@ -3,9 +3,10 @@
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
-use gramme_sim::batch::{self, Seeds};
-use gramme_sim::run::Plan;
-use gramme_sim::{meta, regression};
+use gramme_sim::harness::batch;
+use gramme_sim::harness::batch::Seeds;
+use gramme_sim::harness::run::Plan;
+use gramme_sim::harness::{meta, regression};
 use std::path::Path;
 
 #[test]
@@ -30,7 +31,7 @@ fn a_plan_is_data_and_runs_the_same_when_read_back() {
     let plan = Plan::of(11);
     let read: Plan = serde_json::from_str(&serde_json::to_string(&plan).unwrap()).unwrap();
     assert_eq!(read, plan);
-    let digest = |plan: &Plan| batch::one(plan, gramme_sim::log::Trace::Off).digest;
+    let digest = |plan: &Plan| batch::one(plan, gramme_sim::world::log::Trace::Off).digest;
     assert_eq!(digest(&read), digest(&plan));
 }
 

@@ -4,13 +4,13 @@
 
 use gramme_core::NodeId;
 use gramme_node::{DataState, Env, Event, Fact};
-use gramme_sim::disk::DiskProfile;
-use gramme_sim::engine::SimEngine;
-use gramme_sim::env::SimEnv;
-use gramme_sim::executor::Owner;
-use gramme_sim::log::Trace;
-use gramme_sim::net::NetProfile;
-use gramme_sim::timer::Sleep;
+use gramme_sim::world::disk::DiskProfile;
+use gramme_sim::world::engine::SimEngine;
+use gramme_sim::world::env::SimEnv;
+use gramme_sim::world::executor::Owner;
+use gramme_sim::world::log::Trace;
+use gramme_sim::world::net::NetProfile;
+use gramme_sim::world::timer::Sleep;
 use gramme_sim::world::{Beginning, World, node_id};
 use gramme_storage::{Batch, Engine, EngineError, conformance};
 use gramme_wire::{Body, Message, PeerReply, PeerRequest};

@@ -1,9 +1,9 @@
 //! Of the writes that expect the same tag of a key, at most one succeeds: at any one coordinator, and in the whole
 //! cluster until the first fault. A write that expects a tag which the key never had is never applied.
 
-use crate::client::UNUSED_TAG;
-use crate::evidence::{Evidence, Violation};
-use crate::history::PutOp;
+use crate::check::evidence::{Evidence, Violation};
+use crate::check::history::PutOp;
+use crate::workload::client::UNUSED_TAG;
 use gramme_core::{Key, Outcome};
 use gramme_wire::Expect;
 use std::collections::BTreeMap;

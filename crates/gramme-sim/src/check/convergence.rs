@@ -6,8 +6,8 @@
 //! The clocks of records may differ. A home that drops the second copy of a retried write does so without a new dot,
 //! so a home that never had that copy has nothing to pull.
 
-use crate::evidence::{Claims, Dump, Evidence, Violation, describe};
-use crate::history::{GetOp, intervals};
+use crate::check::evidence::{Claims, Dump, Evidence, Violation, describe};
+use crate::check::history::{GetOp, intervals};
 use gramme_core::closed::{Closed, holds_back};
 use gramme_core::record::{Content, Sibling};
 use gramme_core::seen::Seen;

@@ -2,9 +2,9 @@
 //! that was sent several times, unless clocks were so wrong that the counter forgot the name.
 
 use super::fields::range;
-use crate::counter::counter_key;
-use crate::evidence::{Evidence, Violation};
-use crate::history::Addition;
+use crate::check::evidence::{Evidence, Violation};
+use crate::check::history::Addition;
+use crate::workload::counter::counter_key;
 use gramme_core::counter::whole;
 
 pub const RULE: &str = "counter";

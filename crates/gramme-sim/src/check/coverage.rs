@@ -6,8 +6,8 @@
 //! then no longer name writes that all homes have seen, and a hint store that still shows such a write learns only
 //! from a home that it was replaced.
 
-use crate::evidence::{Evidence, Violation, describe};
-use crate::history::PutOp;
+use crate::check::evidence::{Evidence, Violation, describe};
+use crate::check::history::PutOp;
 use gramme_core::{Clock, Dot, Key, Record, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,8 +3,8 @@
 //!
 //! The checker runs only if all wall clocks are right, because a node that finds its own clock wrong sets it back.
 
-use crate::evidence::{Evidence, Violation};
-use crate::history::{Found, GetOp};
+use crate::check::evidence::{Evidence, Violation};
+use crate::check::history::{Found, GetOp};
 use std::collections::BTreeMap;
 
 pub const RULE: &str = "expiry";

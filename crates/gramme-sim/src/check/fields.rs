@@ -2,8 +2,8 @@
 //! it was shown it, and each acknowledged addition once. A delete of the whole removes what its client was shown, and may remove whatever was
 //! begun before it ended.
 
-use crate::evidence::{Evidence, Violation};
-use crate::fields::{hash, sum_of};
+use crate::check::evidence::{Evidence, Violation};
+use crate::workload::fields::{hash, sum_of};
 use bytes::Bytes;
 use gramme_core::Outcome;
 use gramme_core::collection::{To, shown};

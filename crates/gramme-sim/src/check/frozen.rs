@@ -4,9 +4,9 @@
 //! If all clocks of a machine stood still, it learns from its peers that they did. Writes that it takes before it
 //! hears from a peer get the time at which its clocks stood, so newer writes win.
 
-use crate::clock::EPOCH_MS;
-use crate::evidence::{Evidence, Violation};
-use crate::history::Attempt;
+use crate::check::evidence::{Evidence, Violation};
+use crate::check::history::Attempt;
+use crate::world::clock::EPOCH_MS;
 use gramme_core::Outcome;
 use gramme_core::limits::FREEZE_MS;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Each page of a list is in order, begins after the requested key, and has each key once. The whole list at the end
 //! has exactly the keys that have a value when they are read.
 
-use crate::evidence::{Evidence, Violation};
+use crate::check::evidence::{Evidence, Violation};
 use bytes::Bytes;
 use gramme_core::{Content, Key, Sibling, View};
 use std::collections::BTreeSet;

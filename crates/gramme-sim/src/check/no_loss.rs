@@ -12,8 +12,8 @@
 //! because homes remove them.
 
 use crate::check::Writes;
-use crate::evidence::{Evidence, Violation, describe};
-use crate::history::PutOp;
+use crate::check::evidence::{Evidence, Violation, describe};
+use crate::check::history::PutOp;
 use gramme_core::{Outcome, Record, RequestId};
 use std::collections::BTreeSet;
 

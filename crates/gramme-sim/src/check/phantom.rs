@@ -3,12 +3,12 @@
 //! Nodes replace expired values by tombstones, which no client wrote. Each such tombstone has the stamp of a value of
 //! its key that had a time to live.
 
-use crate::counter::counter_key;
-use crate::evidence::{Evidence, Violation};
-use crate::fields::hash;
-use crate::history::PutOp;
-use crate::queue::queue_key;
-use crate::redis::is_redis_key;
+use crate::check::evidence::{Evidence, Violation};
+use crate::check::history::PutOp;
+use crate::workload::counter::counter_key;
+use crate::workload::fields::hash;
+use crate::workload::queue::queue_key;
+use crate::workload::redis::is_redis_key;
 use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
 use gramme_core::record::Content;
 use gramme_core::{Key, Record, RequestId, Sibling, Stamp};

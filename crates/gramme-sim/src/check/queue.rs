@@ -1,13 +1,13 @@
-//! The rules of the list or stream that [`crate::queue`] uses as a queue.
+//! The rules of the list or stream that [`crate::workload::queue`] uses as a queue.
 //!
 //! - No item is popped twice, and no stream id is given twice: by any one coordinator, and in the whole cluster until
 //!   the first fault.
 //! - Until the first fault, a pop takes the item at its end of the queue.
 //! - At the end the queue has every acknowledged item that nobody popped, and none that was popped or refused.
 
-use crate::evidence::{Evidence, Violation};
-use crate::fields::SILENCE_NS;
-use crate::queue::{QueueAction, QueueOp, queue_key};
+use crate::check::evidence::{Evidence, Violation};
+use crate::workload::fields::SILENCE_NS;
+use crate::workload::queue::{QueueAction, QueueOp, queue_key};
 use gramme_core::Outcome;
 use gramme_core::collection::shown;
 

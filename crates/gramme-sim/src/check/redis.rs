@@ -2,8 +2,8 @@
 //! [`check_with_faults`] hold, and afterwards the strict ones again. A script's message is published once, if its
 //! writes count. The keyspace notifications of a key tell a possible story. No lock is left.
 
-use crate::evidence::{Evidence, Violation};
-use crate::redis::RedisHistory;
+use crate::check::evidence::{Evidence, Violation};
+use crate::workload::redis::RedisHistory;
 use gramme_check::redis::{
     Operation, Reply, Script, Verdict, check_reads_durable, check_strict, check_with_faults,
     check_without_crashes,

@@ -5,8 +5,8 @@
 //! If a home is declared lost, writes that it alone acknowledged are given up, and what they had replaced may show
 //! again.
 
+use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::{Writes, replaced_by};
-use crate::evidence::{Evidence, Violation, describe};
 use gramme_core::{Key, Record};
 
 pub const RULE: &str = "resurrection";
@@ -41,7 +41,7 @@ fn judge(
 ) -> Option<Violation> {
     for sibling in record.siblings() {
         let replaced = |op: &&&_| {
-            let op: &crate::history::PutOp = op;
+            let op: &crate::check::history::PutOp = op;
             let of_one_home = op.done.as_ref().is_some_and(|done| done.acks.homes < 2);
             let is_lost =
                 evidence.lost_in_memory.contains(&op.request) || evidence.claims.node_lost && of_one_home;

@@ -4,7 +4,7 @@
 //!
 //! The rule *convergence* compares the data of the homes, by the last layout.
 
-use crate::evidence::{Dump, Evidence, Violation};
+use crate::check::evidence::{Dump, Evidence, Violation};
 use gramme_core::change::Chain;
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::collections::BTreeSet;

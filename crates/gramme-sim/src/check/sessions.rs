@@ -3,9 +3,9 @@
 //! answer must show each value that the session was shown last, unless that value was overwritten, and no value that the
 //! session had seen overwritten.
 
+use crate::check::evidence::{Evidence, Violation, describe};
+use crate::check::history::{Found, GetOp};
 use crate::check::{Writes, replaced_by};
-use crate::evidence::{Evidence, Violation, describe};
-use crate::history::{Found, GetOp};
 use gramme_core::Clock;
 use gramme_core::record::Sibling;
 
@@ -37,7 +37,8 @@ fn judge(
     found: &Found,
 ) -> Option<String> {
     for request in &get.held {
-        let is_promised = |op: &&&crate::history::PutOp| !evidence.lost_in_memory.contains(&op.request);
+        let is_promised =
+            |op: &&&crate::check::history::PutOp| !evidence.lost_in_memory.contains(&op.request);
         let op = writes.of_key(&get.key).iter().find(|op| op.request == *request).filter(is_promised);
         if let Some(op) = op.filter(|op| !writes.may_know(&found.record, op)) {
             return Some(format!("was not shown what it had last seen, {}", op.name()));

@@ -2,7 +2,7 @@
 //! one sibling, however often it was tried. A client that writes again with the context of its last answer replaces
 //! its own last write.
 
-use crate::evidence::{Evidence, Violation, describe};
+use crate::check::evidence::{Evidence, Violation, describe};
 use gramme_core::RequestId;
 use std::collections::BTreeSet;
 

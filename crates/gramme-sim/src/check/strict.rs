@@ -7,9 +7,9 @@
 //! node that was declared lost may still run and use its old ring, so the checker ignores what such a node
 //! coordinates.
 
+use crate::check::evidence::{Evidence, Violation, describe};
+use crate::check::history::{Found, GetOp, PutOp};
 use crate::check::{Writes, replaced_by};
-use crate::evidence::{Evidence, Violation, describe};
-use crate::history::{Found, GetOp, PutOp};
 
 pub const RULE: &str = "strict reads";
 

@@ -7,8 +7,8 @@
 //! remembers, it allows a late retry to show up again (`docs/protocol.md#retries`).
 
 use crate::check::Writes;
-use crate::evidence::{Evidence, Violation};
-use crate::history::PutOp;
+use crate::check::evidence::{Evidence, Violation};
+use crate::check::history::PutOp;
 use gramme_check::{Effect, History, Key as Number, Kind, Left, Name, Promise, Write, judge};
 use gramme_core::limits::SPENT_MAX;
 use gramme_core::record::Content;

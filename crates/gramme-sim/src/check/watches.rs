@@ -1,8 +1,8 @@
 //! A watch waits until its timeout unless the key changes, and does not sleep through a write that all homes have.
 
-use crate::evidence::{Evidence, Violation};
-use crate::history::PutOp;
-use crate::watcher::{IdleWatch, WATCH_MS};
+use crate::check::evidence::{Evidence, Violation};
+use crate::check::history::PutOp;
+use crate::workload::watcher::{IdleWatch, WATCH_MS};
 
 pub const RULE: &str = "watches";
 

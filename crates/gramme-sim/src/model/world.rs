@@ -8,7 +8,7 @@ pub(super) use parts::{Held, Message, Node, Past, Session, Store, Write};
 
 use super::counts::start;
 use super::{Promise, Tally};
-use crate::rng::Rng;
+use crate::world::rng::Rng;
 use bytes::Bytes;
 use gramme_core::closed::{self, Closed};
 use gramme_core::collection::Kind;

@@ -1,10 +1,10 @@
 //! Scenarios that measure how many requests are answered and how fast: under load, with a slow disk, and when many
-//! keys are deleted ([`crate::judged`]).
+//! keys are deleted ([`crate::scenarios::expectations`]).
 
 use super::{BEGIN_MS, Scenario, scenario, undemanding};
-use crate::judged;
-use crate::knobs::Knobs;
-use crate::nemesis::Fault;
+use crate::scenarios::expectations;
+use crate::workload::nemesis::Fault;
+use crate::workload::options::Knobs;
 use crate::workload::{Action, Expected, Step, With};
 use crate::world::node_id;
 use std::ops::Range;
@@ -18,7 +18,7 @@ pub(super) const D8: Scenario = Scenario {
         (knobs.shards, knobs.clients) = (1, 8);
     },
     shape: |_, clients| clients.iter_mut().flatten().for_each(undemanding),
-    also: |evidence, facts| judged::slow_node(evidence, facts, node_id(SLOW), SLOW_MS),
+    also: |evidence, facts| expectations::slow_node(evidence, facts, node_id(SLOW), SLOW_MS),
     must: &["peer degraded"],
     ..scenario("D8", "one disk is a hundred times slower", |s| {
         s.at(SLOW_MS, Fault::SlowDisk { host: SLOW, factor: 100 });
@@ -33,21 +33,21 @@ pub(super) const D23: Scenario = Scenario {
     },
     shape: |_, clients| {
         // Most clients send requests only during the overload.
-        for steps in clients.iter_mut().skip(judged::STEADY_CLIENTS) {
+        for steps in clients.iter_mut().skip(expectations::STEADY_CLIENTS) {
             steps.retain(|step| OVERLOAD_MS.contains(&step.at_ms));
             steps.truncate(60);
             steps.iter_mut().for_each(|step| step.at_ms = OVERLOAD_MS.start);
         }
         // The other clients take the same steps before and after the overload, so that the answers can be compared.
-        for steps in clients.iter_mut().take(judged::STEADY_CLIENTS) {
-            let before = steps.iter().filter(|step| judged::BEFORE_MS.contains(&step.at_ms));
-            let later = OVERLOAD_MS.end + judged::RECOVERY_MS - judged::BEFORE_MS.start;
+        for steps in clients.iter_mut().take(expectations::STEADY_CLIENTS) {
+            let before = steps.iter().filter(|step| expectations::BEFORE_MS.contains(&step.at_ms));
+            let later = OVERLOAD_MS.end + expectations::RECOVERY_MS - expectations::BEFORE_MS.start;
             let again: Vec<Step> = before.map(|step| Step { at_ms: step.at_ms + later, ..*step }).collect();
             steps.retain(|step| step.at_ms < OVERLOAD_MS.end);
             steps.extend(again);
         }
     },
-    also: |evidence, _| judged::goodput(evidence, OVERLOAD_MS),
+    also: |evidence, _| expectations::goodput(evidence, OVERLOAD_MS),
     must: &["slice", "pull whole"],
     ..scenario("D23", "three times the load on slow disks, then an ordinary one", |s| {
         for host in 0..s.hosts {
@@ -60,7 +60,7 @@ pub(super) const D23: Scenario = Scenario {
 pub(super) const BULK: Scenario = Scenario {
     set: |knobs, _| bulk(knobs),
     shape: |knobs, clients| *clients = bulk_deletes(knobs, None),
-    also: |_, facts| judged::tombstones_gone(facts, 30_000),
+    also: |_, facts| expectations::tombstones_gone(facts, 30_000),
     must: &["reclaimed"],
     ..scenario("bulk", "hundreds of keys are deleted while all nodes are up", |s| {
         // The scenario needs a fault, so one clock is a little off, which harms nothing.
@@ -72,8 +72,8 @@ pub(super) const BULK_AWAY: Scenario = Scenario {
     set: |knobs, _| bulk(knobs),
     shape: |knobs, clients| *clients = bulk_deletes(knobs, Some(AWAY)),
     also: |_, facts| {
-        let stayed = judged::tombstones_stayed(facts);
-        stayed.into_iter().chain(judged::tombstones_gone(facts, 600_000)).collect()
+        let stayed = expectations::tombstones_stayed(facts);
+        stayed.into_iter().chain(expectations::tombstones_gone(facts, 600_000)).collect()
     },
     must: &["reclaimed"],
     ..scenario("bulk-away", "hundreds of keys are deleted while one node is away", |s| {

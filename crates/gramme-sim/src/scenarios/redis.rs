@@ -1,13 +1,14 @@
 //! Scenarios with concurrent Redis clients. Up to `redis-echo` they are healthy: nodes can reach each other throughout.
 
 use super::{BEGIN_MS, Scenario, scenario};
-use crate::admin::Order;
 use crate::check::redis::TORN;
-use crate::knobs::{Class, Healer, Knobs};
-use crate::nemesis::{self, Fault};
-use crate::redis::RedisKnobs;
-use crate::rng::Rng;
-use crate::script::Script;
+use crate::scenarios::faults::Script;
+use crate::workload::admin::Order;
+use crate::workload::nemesis;
+use crate::workload::nemesis::Fault;
+use crate::workload::options::{Class, Healer, Knobs};
+use crate::workload::redis::RedisKnobs;
+use crate::world::rng::Rng;
 use gramme_check::redis::Mix;
 
 pub(super) const HEALTHY: Scenario = Scenario {

@@ -1,11 +1,11 @@
 //! Scenarios in which the ring changes while it serves (docs/membership.md).
 
 use super::{BEGIN_MS, Scenario, scenario, undemanding};
-use crate::admin::Order;
-use crate::knobs::{Class, Knobs};
-use crate::nemesis::Fault;
-use crate::rng::Rng;
+use crate::workload::admin::Order;
+use crate::workload::nemesis::Fault;
+use crate::workload::options::{Class, Knobs};
 use crate::workload::{Action, Mix, Step};
+use crate::world::rng::Rng;
 
 pub(super) const D14: Scenario = Scenario {
     set: |knobs, rng| ring(knobs, rng, 2),

@@ -1,10 +1,10 @@
 //! The hosts of a world: how they start, stop, freeze and go on, and their clocks and disks.
 
 use super::{Shard, World, name};
-use crate::clock::HostClock;
-use crate::disk::Disk;
-use crate::executor::Owner;
-use crate::rng::Rng;
+use crate::world::clock::HostClock;
+use crate::world::disk::Disk;
+use crate::world::executor::Owner;
+use crate::world::rng::Rng;
 use std::collections::VecDeque;
 
 impl World {

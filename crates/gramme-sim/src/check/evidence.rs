@@ -1,0 +1,387 @@
+//! The evidence that the checkers judge: the history of the clients and the contents of the disks. The checkers use
+//! nothing that a node reports about itself.
+//!
+//! This module does not know the simulated world. A [`History`] and the rows of every store make up the [`Evidence`],
+//! whether the stores are simulated or belong to real processes. [`crate::check::all`] judges it.
+
+use crate::check::history::{GetOp, History};
+use bytes::Bytes;
+use gramme_core::bucket::{BucketSettings, Mode};
+use gramme_core::change::{Chain, Link, Progress};
+use gramme_core::closed::Closed;
+use gramme_core::codec::decode_record;
+use gramme_core::collection::rows::{Row, changed, filled};
+use gramme_core::gossip::{Entry, Name};
+use gramme_core::paxos::Decree;
+use gramme_core::record::Content;
+use gramme_core::seen::Seen;
+use gramme_core::{Dot, Incarnation, Key, Layout, LayoutHash, NodeId, PartitionId, Record, RequestId};
+use gramme_node::rows::{
+    self, KIND_CLUSTER, KIND_DATA, KIND_ELEMENT, KIND_END, KIND_FRONTIER, KIND_HINT, KIND_HINT_ELEMENT,
+    KIND_MEMBERS, KIND_REPLICA, KIND_SEEN, KIND_TREE, decode_known,
+};
+use gramme_storage::NODE_ROWS;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Everything that the checkers know of a run.
+pub struct Evidence {
+    /// The last layout: which member is home of which partition at the end.
+    pub layout: Arc<Layout>,
+    /// How the ring changed during the run.
+    pub ring: RingSeen,
+    /// The requests of the clients and the answers that they got.
+    pub history: History,
+    /// The contents of the disks, after the faults ended and the cluster had time to converge.
+    pub dumps: Vec<Dump>,
+    /// What the checkers may demand of this run.
+    pub claims: Claims,
+    /// The keys whose last read failed, with the reason.
+    pub unread: Vec<(Key, String)>,
+    /// The settings of each bucket as each node reports them.
+    pub settings: BTreeMap<String, Vec<BucketSettings>>,
+    /// The whole list of each bucket, read at the end of the run.
+    pub listed: BTreeMap<String, Option<Vec<Bytes>>>,
+    /// The keys that a client ever wrote with a time to live. What a read of them shows depends on the clock.
+    pub mortal: BTreeSet<Key>,
+    /// The buckets in which the last write wins.
+    pub last_writer_wins: BTreeSet<String>,
+    /// The acknowledged buffered writes that may be lost: each home that acknowledged such a write ended before it was
+    /// on disk, or has a disk that lost it later. Gramme promises nothing for them.
+    pub lost_in_memory: BTreeSet<RequestId>,
+    /// For each buffered write, the number of hosts that may not show it although they acknowledged it: hosts that
+    /// ended while they may have held it only in memory, and hosts whose disk was slow or full for a while.
+    pub forgotten_by: BTreeMap<RequestId, usize>,
+}
+
+/// The layouts of the run, and the nodes that it lost.
+#[derive(Clone, Debug)]
+pub struct RingSeen {
+    /// The first layout, from the cluster file.
+    pub first: Arc<Layout>,
+    /// For each number, every layout that any node has ever known under it.
+    pub under: BTreeMap<Decree, BTreeSet<LayoutHash>>,
+    pub lost: BTreeSet<NodeId>,
+}
+
+/// What the checkers may demand of a run, beyond the rules that always hold. Some fields are exceptions, and allow
+/// more.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Claims {
+    /// Whether the cluster had time to converge after the faults, so that all homes must hold the same records.
+    pub converged: bool,
+    /// Whether every home was reachable long enough, so that no hint may be left.
+    pub drained: bool,
+    /// Whether the exchanges had time to end, so that the seen clocks of all homes must be equal.
+    pub clocks: bool,
+    /// Whether a disk was lost. Writes that one home and fallbacks acknowledged may then be in hint stores alone until
+    /// the handoff.
+    pub disk_lost: bool,
+    /// Whether a member was declared lost. Data that only this member had is then missing, unless the member returns.
+    pub node_lost: bool,
+    /// Whether acknowledged data may be in hint stores alone, because a disk was lost or no handoff took place.
+    pub hints_count: bool,
+    /// Whether a disk may have lost rows without a trace. Gramme promises nothing for this case, so a missing record
+    /// then proves no fault.
+    pub silent_loss: bool,
+    /// Whether a node has a damaged row that no other node has, so that no node knows the key of the row. Until a
+    /// client reads that key, no session that must read the whole partition can end, and no ring change that waits for
+    /// such a session.
+    pub unnamed_rot: bool,
+    /// Whether the homes had time to remove all tombstones.
+    pub reclaimed: bool,
+    /// Whether nodes replaced expired values by tombstones during the run, so that no client wrote some of the
+    /// tombstones.
+    pub buries: bool,
+    /// Whether all clocks were right and the nodes had time to replace every expired value.
+    pub buried: bool,
+    /// Whether at most one host ever had a wrong clock, so that the other hosts could correct it.
+    pub time_known: bool,
+    /// Whether no wall clock was set back, so that no hybrid clock goes back.
+    pub steady_clocks: bool,
+    /// Whether all clocks were close enough for a counter to remember its named additions during the whole run.
+    pub keeps_names: bool,
+    /// When the first fault or ring change began, in nanoseconds. Until then all nodes agree on each key's first home.
+    pub healthy_until: u64,
+}
+
+/// The contents of one disk.
+#[derive(Debug, Default)]
+pub struct Dump {
+    pub node: NodeId,
+    /// The records that the node stores as a home.
+    pub data: BTreeMap<Key, Record>,
+    /// The keys among them whose rows are damaged. The node can show nobody what they held.
+    pub damaged: BTreeSet<Key>,
+    /// The hints, each with the homes that it is for.
+    pub hints: BTreeMap<Key, (Vec<NodeId>, Record)>,
+    /// The node's seen clock for each partition of which it is a home.
+    pub seen: BTreeMap<PartitionId, Seen>,
+    /// The frozen and closed incarnations that the node knows, with their sets of writes, whether it is a home or not.
+    pub ends: BTreeMap<PartitionId, Closed>,
+    /// The partitions of which the disk still has rows that only homes keep.
+    pub kept: BTreeSet<PartitionId>,
+    /// What the node knows of the cluster by gossip.
+    pub known: Vec<(Name, Entry)>,
+    /// The rows that cannot be decoded, with the reason.
+    pub garbled: Vec<String>,
+    /// What [`Dump::chain`] has returned before.
+    chain: OnceCell<Chain>,
+}
+
+/// A broken rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    pub rule: &'static str,
+    /// How the rule was broken, in one line.
+    pub text: String,
+}
+
+impl Violation {
+    pub fn new(rule: &'static str, text: String) -> Violation {
+        Violation { rule, text }
+    }
+}
+
+impl Evidence {
+    /// Returns evidence of a history and of the disks after it.
+    pub fn new(layout: Arc<Layout>, history: History, dumps: Vec<Dump>, claims: Claims) -> Evidence {
+        Evidence {
+            ring: RingSeen { first: layout.clone(), under: BTreeMap::new(), lost: BTreeSet::new() },
+            layout,
+            history,
+            dumps,
+            claims,
+            unread: Vec::new(),
+            settings: BTreeMap::new(),
+            listed: BTreeMap::new(),
+            mortal: BTreeSet::new(),
+            last_writer_wins: BTreeSet::new(),
+            lost_in_memory: BTreeSet::new(),
+            forgotten_by: BTreeMap::new(),
+        }
+    }
+
+    pub fn name(&self, node: NodeId) -> String {
+        let member = self.layout.member(node).or(self.ring.first.member(node));
+        member.map_or_else(|| node.to_string(), |member| member.name.clone())
+    }
+
+    /// Returns the mode of a bucket, which decides how readers see siblings.
+    pub fn mode_of(&self, bucket: &str) -> Mode {
+        if self.last_writer_wins.contains(bucket) { Mode::Lww } else { Mode::Siblings }
+    }
+
+    pub fn partition_of(&self, key: &Key) -> PartitionId {
+        gramme_core::ring::partition_of(key, self.layout.partitions())
+    }
+
+    /// Returns the joined records of a key's homes, and of the hint stores if [`Claims::hints_count`] is set.
+    pub fn left_of(&self, key: &Key) -> Record {
+        let hints = self.dumps.iter().filter_map(|dump| dump.hints.get(key)).map(|(_, record)| record);
+        let hints = hints.filter(|_| self.claims.hints_count);
+        hints.fold(self.held_by_homes(key), |left, record| left.join(record))
+    }
+
+    pub fn held_by_homes(&self, key: &Key) -> Record {
+        let homes = self.layout.homes(self.partition_of(key));
+        let of_homes = self.dumps.iter().filter(|dump| homes.contains(&dump.node));
+        let records = of_homes.filter_map(|dump| dump.data.get(key));
+        records.fold(Record::new(), |left, record| left.join(record))
+    }
+
+    /// Returns the same as [`Evidence::observations`], without hint stores and reads that no home answered, since homes
+    /// may have stripped clocks.
+    pub fn told_by_homes(&self) -> Vec<(String, &Key, &Record)> {
+        let by_home = |get: &&GetOp| get.found.as_ref().is_some_and(|found| found.acks.homes > 0);
+        self.shown(self.history.gets.iter().filter(by_home)).chain(self.stored()).collect()
+    }
+
+    fn shown<'a>(
+        &'a self,
+        gets: impl Iterator<Item = &'a GetOp> + 'a,
+    ) -> impl Iterator<Item = (String, &'a Key, &'a Record)> + 'a {
+        gets.filter_map(|get| {
+            let found = get.found.as_ref()?;
+            let place = format!("a read by client {} at {} ms", get.client, get.returned / 1_000_000);
+            Some((place, &get.key, &found.record))
+        })
+    }
+
+    fn stored(&self) -> impl Iterator<Item = (String, &Key, &Record)> + '_ {
+        self.dumps.iter().flat_map(|dump| {
+            let host = self.name(dump.node);
+            dump.data.iter().map(move |(key, record)| (format!("the disk of {host}"), key, record))
+        })
+    }
+
+    /// Returns every state of a key that a read showed or a disk holds, with the place where it was found.
+    pub fn observations(&self) -> Vec<(String, &Key, &Record)> {
+        let mut all: Vec<_> = self.shown(self.history.gets.iter()).chain(self.stored()).collect();
+        for dump in &self.dumps {
+            let host = self.name(dump.node);
+            let hints = dump.hints.iter();
+            all.extend(hints.map(|(key, (_, record))| (format!("the hint store of {host}"), key, record)));
+        }
+        all
+    }
+
+    /// Returns all dots that each write got.
+    pub fn dots(&self) -> BTreeMap<RequestId, BTreeSet<Dot>> {
+        let mut dots: BTreeMap<RequestId, BTreeSet<Dot>> = BTreeMap::new();
+        for op in &self.history.puts {
+            dots.entry(op.request).or_default().extend(op.told_dot());
+        }
+        let mut note = |record: &Record| {
+            for sibling in record.siblings() {
+                dots.entry(sibling.request).or_default().insert(sibling.dot);
+            }
+        };
+        self.observations().into_iter().for_each(|(_, _, record)| note(record));
+        for (_, record) in self.history.lists.iter().flat_map(|list| list.entries.iter().flatten()) {
+            note(record);
+        }
+        dots
+    }
+}
+
+impl Dump {
+    /// Returns the contents of one store from its rows, in any order. The rows may come from a simulated disk or from
+    /// a real engine. Kinds of rows that no checker needs are ignored.
+    pub fn of_rows(node: NodeId, rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Dump {
+        let mut dump = Dump { node, ..Dump::default() };
+        let mut elements: BTreeMap<Bytes, Vec<(Bytes, Row)>> = BTreeMap::new();
+        for (row, value) in rows {
+            let (partition, kind) = (partition_of(&row), row.get(2).copied());
+            if partition.is_none() && kind == Some(KIND_CLUSTER) {
+                dump.known.extend(decode_known(&value).ok());
+            }
+            let (Some(partition), Some(kind)) = (partition, kind) else { continue };
+            let rest = rows::rest(&row);
+            if [KIND_DATA, KIND_SEEN, KIND_REPLICA, KIND_MEMBERS, KIND_TREE, KIND_FRONTIER].contains(&kind) {
+                dump.kept.insert(partition);
+            }
+            let garbled = match kind {
+                KIND_DATA => dump.take_data(rest, &value),
+                KIND_HINT => dump.take_hint(rest, &value),
+                KIND_SEEN => dump.take_seen(partition, &rest, &value),
+                KIND_END => dump.take_end(partition, &rest, &value),
+                KIND_ELEMENT | KIND_HINT_ELEMENT => take_element(&row, &value, &mut elements),
+                _ => Ok(()),
+            };
+            dump.garbled.extend(garbled.err().map(|why| format!("row {row:?}: {why}")));
+        }
+        dump.fill(elements);
+        dump
+    }
+
+    /// Completes the records of large collections, whose elements have rows of their own.
+    fn fill(&mut self, mut elements: BTreeMap<Bytes, Vec<(Bytes, Row)>>) {
+        let data = self.data.iter_mut().map(|(key, record)| (KIND_ELEMENT, key, record));
+        let hints = self.hints.iter_mut().map(|(key, (_, record))| (KIND_HINT_ELEMENT, key, record));
+        for (kind, key, record) in data.chain(hints) {
+            let mut all = elements.remove(&[&[kind], key.as_bytes()].concat()[..]).unwrap_or_default();
+            all.sort_by(|one, other| one.0.cmp(&other.0));
+            match filled(record, all.clone()) {
+                Ok(filled) if all == rows_of(&filled) => *record = filled,
+                _ => self.garbled.push(format!("{key:?}: its record and the rows of its elements differ")),
+            }
+        }
+        let left = elements.keys().map(|key| format!("elements without a record: {key:?}"));
+        self.garbled.extend(left);
+    }
+
+    /// Returns the number of keys for which the disk holds nothing but tombstones.
+    pub fn tombstones(&self) -> usize {
+        let dead = |record: &&Record| record.siblings().iter().all(|s| s.content == Content::Tombstone);
+        self.data.values().filter(dead).count()
+    }
+
+    /// Returns the layouts that the node knows, as a chain that begins with the first one.
+    pub fn chain(&self, first: &Arc<Layout>) -> &Chain {
+        self.chain.get_or_init(|| self.read_chain(first))
+    }
+
+    fn read_chain(&self, first: &Arc<Layout>) -> Chain {
+        let mut chain = Chain::new(first.clone());
+        let mut links: Vec<Link> =
+            self.known.iter().filter_map(|(name, entry)| Link::read(name, entry).ok()).collect();
+        links.sort_by_key(|link| link.decree);
+        for link in &links {
+            // An invalid layout is ignored. If two layouts have one number, the chain notes it as an alarm.
+            let _ = chain.add(link);
+        }
+        chain
+    }
+
+    /// Returns how far another node has come with ring changes, as far as this disk's node knows. If it knows nothing
+    /// of that node, it returns the first layout.
+    pub fn progress(&self, node: NodeId, first: &Layout) -> Progress {
+        let said = self.known.iter().find(|(name, _)| *name == Name::Progress(node));
+        let start = Progress::at(Decree { lineage: 0, version: first.version() });
+        said.and_then(|(_, entry)| Progress::read(entry).ok()).unwrap_or(start)
+    }
+
+    fn take_data(&mut self, rest: Bytes, value: &Bytes) -> Result<(), String> {
+        let key = Key::from_joined(rest).map_err(|error| format!("{error:?}"))?;
+        self.data.insert(key, decode_record(value).map_err(|error| format!("{error:?}"))?);
+        Ok(())
+    }
+
+    fn take_hint(&mut self, rest: Bytes, value: &Bytes) -> Result<(), String> {
+        let key = Key::from_joined(rest).map_err(|error| format!("{error:?}"))?;
+        let (homes, record, _) = rows::decode_hint(value).map_err(|error| format!("{error:?}"))?;
+        self.hints.insert(key, (homes, record));
+        Ok(())
+    }
+
+    fn take_seen(&mut self, partition: PartitionId, rest: &[u8], value: &Bytes) -> Result<(), String> {
+        let (row, _) = rows::decode_seen(value).map_err(|error| format!("{error:?}"))?;
+        self.seen.entry(partition).or_default().set_row(incarnation_of(rest)?, row);
+        Ok(())
+    }
+
+    fn take_end(&mut self, partition: PartitionId, rest: &[u8], value: &Bytes) -> Result<(), String> {
+        let end = rows::decode_end(value).map_err(|error| format!("{error:?}"))?;
+        self.ends.entry(partition).or_default().set(incarnation_of(rest)?, end);
+        Ok(())
+    }
+}
+
+/// Returns the rows of elements that a record should have, and no others.
+fn rows_of(record: &Record) -> Vec<(Bytes, Row)> {
+    let (large, mut all): (Vec<_>, _) = (record.large_collections().map(|it| &**it).collect(), Vec::new());
+    changed(&[], &large, |name, entries| {
+        all.push((name.clone(), entries.iter().map(|it| it.to_vec()).collect()))
+    });
+    all
+}
+
+fn take_element(
+    row: &Bytes,
+    value: &Bytes,
+    elements: &mut BTreeMap<Bytes, Vec<(Bytes, Row)>>,
+) -> Result<(), String> {
+    let element = rows::decode_element(row, value).map_err(|error| format!("{error:?}"))?;
+    let key = row.slice(5..row.len() - rows::name_in(row).len());
+    elements.entry([&row[2..3], &key[..]].concat().into()).or_default().push(element);
+    Ok(())
+}
+
+fn incarnation_of(rest: &[u8]) -> Result<Incarnation, String> {
+    rest.try_into().map(u64::from_be_bytes).map(Incarnation).map_err(|_| "not an incarnation".to_string())
+}
+
+/// Returns the partition of a row; none if the row belongs to the whole node.
+fn partition_of(row: &[u8]) -> Option<PartitionId> {
+    let partition = u16::from_be_bytes(row.get(..2)?.try_into().ok()?);
+    (partition != NODE_ROWS).then_some(PartitionId(partition))
+}
+
+/// Shows a record in one line: the dot and the request id of each sibling.
+pub fn describe(record: &Record) -> String {
+    let siblings: Vec<String> =
+        record.siblings().iter().map(|s| format!("{}={}", s.dot, s.request.0 as u64)).collect();
+    format!("[{}]", siblings.join(", "))
+}

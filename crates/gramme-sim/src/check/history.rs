@@ -1,0 +1,341 @@
+//! The requests of the clients and their answers, with exact times. Since a run has one thread, the list is in the
+//! true order.
+//!
+//! The checkers read only this history and the contents of the disks.
+
+use crate::check::evidence::describe;
+use crate::workload::queue::QueueOp;
+use crate::workload::redis::RedisHistory;
+use crate::workload::watcher::IdleWatch;
+use bytes::Bytes;
+use gramme_core::collection::Edit;
+use gramme_core::record::{Content, checksum};
+use gramme_core::{Clock, Dot, Key, NodeId, Outcome, Record, RequestId};
+use gramme_wire::{Acks, Expect, Reason};
+
+/// The whole history of a run.
+#[derive(Debug)]
+pub struct History {
+    /// Puts and deletes, in the order in which they were begun.
+    pub puts: Vec<PutOp>,
+    /// Reads, in the order in which they ended.
+    pub gets: Vec<GetOp>,
+    /// Pages of lists, in the order in which they ended.
+    pub lists: Vec<ListOp>,
+    /// Changes of the hash, in the order in which they were begun.
+    pub fields: Vec<FieldsOp>,
+    /// Additions to the counter, in the order in which they were begun.
+    pub additions: Vec<Addition>,
+    /// Writes to the queue, in the order in which they were begun.
+    pub queue: Vec<QueueOp>,
+    /// Watches that saw no change, in the order in which they ended.
+    pub idle_watches: Vec<IdleWatch>,
+    /// What the Redis clients did, if the run had any.
+    pub redis: Option<RedisHistory>,
+    /// When the cluster had converged. Reads that begin later must not show older states.
+    pub converged_at: u64,
+}
+
+impl Default for History {
+    fn default() -> History {
+        let (puts, gets, lists, fields, additions, queue, idle_watches) = Default::default();
+        History {
+            puts,
+            gets,
+            lists,
+            fields,
+            additions,
+            queue,
+            idle_watches,
+            redis: None,
+            converged_at: u64::MAX,
+        }
+    }
+}
+
+/// One addition to the counter of [`crate::workload::counter`].
+#[derive(Clone, Copy, Debug)]
+pub struct Addition {
+    pub by: i64,
+    /// What became of the addition, as far as the client knows.
+    pub outcome: Outcome,
+    /// How often the client sent it.
+    pub attempts: i64,
+    /// When the client sent it.
+    pub invoked: u64,
+}
+
+/// One change of the hash that [`crate::workload::fields`] changes.
+#[derive(Clone, Debug)]
+pub struct FieldsOp {
+    pub client: usize,
+    pub request: RequestId,
+    /// If the change deletes the whole: the removal of all fields that its client was shown.
+    pub list: Vec<Edit>,
+    /// If the change deletes the whole: until when a node may have carried that out.
+    pub clears_until: Option<u64>,
+    /// What became of the change, as far as the client knows.
+    pub outcome: Outcome,
+    /// Whether only one node can have coordinated the change. Otherwise it may be there twice, and a removal sees only one.
+    pub is_single: bool,
+    /// When the client began the change.
+    pub invoked: u64,
+    /// When the client last learned something of it.
+    pub returned: u64,
+}
+
+/// One client write, with all its attempts.
+#[derive(Clone, Debug)]
+pub struct PutOp {
+    pub client: usize,
+    pub request: RequestId,
+    pub key: Key,
+    /// The value or the tombstone that was written.
+    pub content: Content,
+    /// The condition of the write.
+    pub expect: Option<Expect>,
+    /// The clock of the context that the client sent, if it sent one.
+    pub sent: Option<Clock>,
+    /// The clock of what the client had been shown before; equal to `sent` if the nodes are correct.
+    pub shown: Clock,
+    /// Whether the write may overwrite siblings that its coordinator has and its client has not seen. This holds for a
+    /// delete without a context, and for a put without one in an `lww` bucket.
+    pub supersedes: bool,
+    /// How long the value lives, in milliseconds; 0 means for ever.
+    pub ttl_ms: u64,
+    /// When the client began the write.
+    pub invoked: u64,
+    /// When the client got the final answer; `None` if the run ended first.
+    pub returned: Option<u64>,
+    /// What became of the write, as far as the client knows.
+    pub outcome: Outcome,
+    /// The answer, if the write was applied.
+    pub done: Option<DoneSeen>,
+    /// The attempts, in order.
+    pub attempts: Vec<Attempt>,
+}
+
+/// The parts of the answer to a successful write that the checkers need.
+#[derive(Clone, Debug)]
+pub struct DoneSeen {
+    /// The write's dot; its number is 0 if a retry found the write overwritten.
+    pub dot: Dot,
+    /// The clock of the context in the answer.
+    pub clock: Clock,
+    /// How many nodes acknowledged the write, and how many of them are homes.
+    pub acks: Acks,
+    /// Whether the homes acknowledged the write before it was on disk.
+    pub buffered: bool,
+}
+
+/// How long a request waited in the sockets of a frozen node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Waited {
+    /// The time in true nanoseconds.
+    pub ns: u64,
+    /// The part of that time for which the node's clocks stood still.
+    pub paused_ns: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    pub node: NodeId,
+    /// How long the request waited in the sockets of a frozen node.
+    pub waited: Waited,
+    /// The dot that the node gave the write, if it reported one.
+    pub dot: Option<Dot>,
+    /// How the attempt ended at the node, even if the client never heard of it; `None` if the attempt never ended.
+    pub outcome: Option<Outcome>,
+    /// Why the attempt failed at the node.
+    pub reason: Option<Reason>,
+    /// When the attempt ended at the node, even if the client no longer waited.
+    pub ended: Option<u64>,
+}
+
+#[derive(Clone, Debug)]
+pub struct GetOp {
+    pub client: usize,
+    pub key: Key,
+    /// The clock of the session's token, if the client passed one. The answer must cover this clock.
+    pub min: Option<Clock>,
+    /// The live writes of the last state that the session was shown, if the client passed a token.
+    pub held: Vec<RequestId>,
+    /// When the client began the read.
+    pub invoked: u64,
+    /// When the read ended.
+    pub returned: u64,
+    /// The answer, if there was one.
+    pub found: Option<Found>,
+}
+
+/// The answer to a read.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// The joined record of the nodes that answered.
+    pub record: Record,
+    pub context: Clock,
+    /// How many nodes answered, and how many of them are homes.
+    pub acks: Acks,
+    /// The time by the coordinator's hybrid clock, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// The node, the number of its process start, and the shard whose clock shows `now_ms`; none if the node restarted
+    /// during the read.
+    pub coordinator: Option<(NodeId, u32, usize)>,
+}
+
+#[derive(Clone, Debug)]
+pub struct ListOp {
+    pub bucket: String,
+    /// The key after which the page begins; none for the first page.
+    pub after: Option<Bytes>,
+    /// The keys and records of the page; `None` if the request failed.
+    pub entries: Option<Vec<(Bytes, Record)>>,
+    /// Whether the client asked for values as well.
+    pub values: bool,
+    /// When the request ended.
+    pub returned: u64,
+}
+
+impl PutOp {
+    /// Whether a copy of the write may exist.
+    pub fn may_exist(&self) -> bool {
+        self.outcome != Outcome::NotApplied
+    }
+
+    /// Whether the value has a time to live, so that a tombstone replaces it later.
+    pub fn is_mortal(&self) -> bool {
+        self.ttl_ms > 0
+    }
+
+    /// Whether the write is a delete.
+    pub fn is_delete(&self) -> bool {
+        self.content == Content::Tombstone
+    }
+
+    /// Whether an attempt may still have effects at this time, even if the client already has an answer. An attempt
+    /// that ended as `maybe_applied` can still take effect as long as the home that it was handed to works on it.
+    pub fn is_under_way(&self, at: u64) -> bool {
+        let may_come = |attempt: &Attempt| {
+            let late = if attempt.outcome == Some(Outcome::MaybeApplied) { HANDED_ON_NS } else { 0 };
+            attempt.ended.is_none_or(|ended| ended + late > at)
+        };
+        self.returned.is_none_or(|returned| returned > at) || self.attempts.iter().any(may_come)
+    }
+
+    /// Whether the write may have a dot that no client was ever shown: two attempts may have left one each, and a node
+    /// that answered `maybe_applied` may have handed the write to two coordinators.
+    pub fn may_have_hidden_dots(&self) -> bool {
+        let left = |attempt: &&Attempt| attempt.outcome != Some(Outcome::NotApplied);
+        let unsure = |attempt: &Attempt| attempt.outcome == Some(Outcome::MaybeApplied);
+        self.attempts.iter().filter(left).count() > 1 || self.attempts.iter().any(unsure)
+    }
+
+    /// Whether a node refused the write because its condition did not hold.
+    pub fn was_unexpected(&self) -> bool {
+        let unexpected = |attempt: &Attempt| attempt.reason == Some(Reason::Unexpected);
+        self.outcome == Outcome::NotApplied && self.attempts.iter().any(unexpected)
+    }
+
+    /// Returns the checksum that the write's sibling carries.
+    pub fn checksum(&self) -> u64 {
+        checksum(&self.content)
+    }
+
+    /// Returns the dot that the client was told, unless a retry found the write overwritten.
+    pub fn told_dot(&self) -> Option<Dot> {
+        self.done.as_ref().map(|done| done.dot).filter(|dot| dot.n > 0)
+    }
+
+    /// Returns a description of the write for reports.
+    pub fn name(&self) -> String {
+        let what = match &self.content {
+            Content::Value(value) => String::from_utf8_lossy(value).trim_end_matches('.').to_string(),
+            Content::Elements(_) => "a collection".to_owned(),
+            Content::Tombstone => "delete".to_string(),
+        };
+        let dot = self.told_dot().map_or("no dot".to_string(), |dot| dot.to_string());
+        format!(
+            "{what} by client {} on {:?} at {} ms ({}, {dot}, request {})",
+            self.client,
+            self.key,
+            self.invoked / 1_000_000,
+            self.outcome,
+            self.request
+        )
+    }
+}
+
+impl History {
+    /// Describes every write and read in one line, in the order in which they began.
+    pub fn story(&self) -> Vec<String> {
+        let span = |invoked: u64, returned: u64| format!("{:>9.3} to {:>9.3} ms", ms(invoked), ms(returned));
+        let mut told: Vec<(u64, String)> = Vec::new();
+        for op in &self.puts {
+            let context = match &op.sent {
+                Some(clock) => format!("after {}", intervals(clock)),
+                None => "without a context".to_string(),
+            };
+            let hosts: Vec<String> =
+                op.attempts.iter().map(|a| format!("n{} {:?}", a.node.0, a.outcome)).collect();
+            let when = span(op.invoked, op.returned.unwrap_or(op.invoked));
+            told.push((op.invoked, format!("{when} {} {context}; {}", op.name(), hosts.join(", "))));
+        }
+        for op in &self.gets {
+            let found = match &op.found {
+                Some(found) => format!("{} {}", describe(&found.record), intervals(&found.record.clock)),
+                None => "no answer".to_string(),
+            };
+            let when = span(op.invoked, op.returned);
+            told.push((op.invoked, format!("{when} client {} reads {:?}: {found}", op.client, op.key)));
+        }
+        for op in &self.fields {
+            let when = span(op.invoked, op.returned);
+            let FieldsOp { client, list, outcome, request, clears_until, .. } = op;
+            let changes = if clears_until.is_some() { "deletes" } else { "changes" };
+            let text =
+                format!("{when} client {client} {changes} the hash: {list:?} ({outcome}, request {request})");
+            told.push((op.invoked, text));
+        }
+        for &Addition { by, outcome, invoked, .. } in &self.additions {
+            told.push((
+                invoked,
+                format!("{} a client adds {by} to the counter ({outcome})", span(invoked, invoked)),
+            ));
+        }
+        for op in &self.queue {
+            let when = span(op.invoked, op.returned);
+            told.push((op.invoked, format!("{when} {}", crate::check::queue::describe(op))));
+        }
+        for operation in self.redis.iter().flat_map(RedisHistory::operations) {
+            told.push((operation.invoked * 1000, format!("Redis {operation}")));
+        }
+        told.sort();
+        told.into_iter().map(|(_, line)| line).collect()
+    }
+
+    /// Returns how many operations the clients began, and how many of them succeeded. A conditional write also counts
+    /// as a success if it was refused because its condition did not hold.
+    pub fn ratio(&self) -> (usize, usize) {
+        let is_answered = |op: &&PutOp| op.outcome == Outcome::Applied || op.was_unexpected();
+        let puts = self.puts.iter().filter(is_answered).count();
+        let gets = self.gets.iter().filter(|op| op.found.is_some()).count();
+        let lists = self.lists.iter().filter(|op| op.entries.is_some()).count();
+        let redis = || self.redis.iter().flat_map(RedisHistory::operations);
+        let all = self.puts.len() + self.gets.len() + self.lists.len() + redis().count();
+        (all, puts + gets + lists + redis().filter(|operation| !operation.has_failed()).count())
+    }
+}
+
+fn ms(ns: u64) -> f64 {
+    ns as f64 / 1e6
+}
+
+/// Shows a clock in one line.
+pub fn intervals(clock: &Clock) -> String {
+    let runs: Vec<String> =
+        clock.intervals().iter().map(|i| format!("{:x}({},{}]", i.incarnation.0, i.lo, i.hi)).collect();
+    format!("<{}>", runs.join(" "))
+}
+
+/// The longest deadline of any request.
+const HANDED_ON_NS: u64 = 1_000_000_000;

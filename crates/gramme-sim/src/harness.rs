@@ -1,0 +1,12 @@
+//! Runs the simulation: one seed, batches of seeds, shrinking and replay.
+
+pub mod batch;
+pub mod cluster;
+pub mod course;
+pub mod coverage;
+pub mod meta;
+#[cfg(planted)]
+pub mod planted;
+pub mod regression;
+pub mod run;
+pub mod shrink;

@@ -1,0 +1,181 @@
+//! Runs many seeds on several threads. Each run has its own world, and stays on one thread.
+
+use crate::check::evidence::{Evidence, Violation};
+use crate::harness::course::Facts;
+use crate::harness::coverage;
+use crate::harness::run::{Plan, Verdict};
+use crate::world::log::Trace;
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Seeds {
+    pub first: u64,
+    pub count: u64,
+    pub threads: usize,
+    /// Whether the batch ends with the first failure.
+    pub until_failure: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Failed {
+    pub seed: u64,
+    /// The rules that the run broke.
+    pub violations: Vec<Violation>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Outcome {
+    pub runs: u64,
+    /// The seeds that broke a rule, in order.
+    pub failed: Vec<Failed>,
+    /// The seeds whose runs prove too little, with the reason.
+    pub vacuous: Vec<(u64, String)>,
+    /// How often each event happened in all runs together.
+    pub counts: BTreeMap<&'static str, u64>,
+    /// How many operations the clients began, and how many of them succeeded.
+    pub operations: (u64, u64),
+    /// The highest number of polls, and the highest number of events, in any one run.
+    pub most: (u64, u64),
+    /// The longest time that a cluster took to converge by itself, in milliseconds.
+    pub slowest_ms: u64,
+}
+
+impl Outcome {
+    /// Returns the events that a batch of this size should have met, and did not.
+    pub fn missing(&self) -> Vec<&'static str> {
+        coverage::missing(self.runs, &self.counts)
+    }
+
+    /// Whether more than one run in twenty proves too little.
+    pub fn is_vacuous(&self) -> bool {
+        self.vacuous.len() as u64 * 20 > self.runs
+    }
+
+    pub fn is_good(&self) -> bool {
+        self.failed.is_empty() && !self.is_vacuous() && self.missing().is_empty()
+    }
+
+    fn add(&mut self, seed: u64, verdict: Verdict) {
+        self.runs += 1;
+        for (what, count) in verdict.counts {
+            *self.counts.entry(what).or_default() += count;
+        }
+        self.operations.0 += verdict.operations.0 as u64;
+        self.operations.1 += verdict.operations.1 as u64;
+        self.most = (self.most.0.max(verdict.polls), self.most.1.max(verdict.events));
+        self.slowest_ms = self.slowest_ms.max(verdict.converged_ms.unwrap_or_default());
+        self.vacuous.extend(verdict.vacuous.map(|why| (seed, why)));
+        if !verdict.violations.is_empty() {
+            self.failed.push(Failed { seed, violations: verdict.violations });
+        }
+    }
+}
+
+/// What kind of runs a batch has.
+#[derive(Clone, Copy)]
+pub struct Kind<'a> {
+    /// The function that makes the plan of a seed.
+    pub plan: &'a (dyn Fn(u64) -> Plan + Sync),
+    /// An additional checker for these runs.
+    pub also: fn(&Evidence, &Facts) -> Vec<Violation>,
+}
+
+/// Ordinary runs: the seed draws the whole plan, and there is no additional checker.
+pub const DRAWN: Kind<'static> = Kind { plan: &Plan::of, also: |_, _| Vec::new() };
+
+/// Runs seeds until all are done or `stop` returns true. After each run it calls `progress` with the results so far,
+/// whose failures are in the order in which they were found.
+pub fn run(seeds: Seeds, stop: impl Fn() -> bool + Sync, progress: impl Fn(&Outcome) + Sync) -> Outcome {
+    run_kind(DRAWN, seeds, stop, progress)
+}
+
+/// Like [`run`], for any kind of runs.
+pub fn run_kind(
+    kind: Kind<'_>,
+    seeds: Seeds,
+    stop: impl Fn() -> bool + Sync,
+    progress: impl Fn(&Outcome) + Sync,
+) -> Outcome {
+    let next = AtomicU64::new(seeds.first);
+    let over = AtomicBool::new(false);
+    let outcome = Mutex::new(Outcome::default());
+    std::thread::scope(|scope| {
+        for _ in 0..seeds.threads.max(1) {
+            scope.spawn(|| {
+                while !over.load(Ordering::Relaxed) && !stop() {
+                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    if seed - seeds.first >= seeds.count {
+                        break;
+                    }
+                    let verdict = one_and(&(kind.plan)(seed), Trace::Off, kind.also);
+                    let mut outcome = outcome.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                    outcome.add(seed, verdict);
+                    if seeds.until_failure && !outcome.failed.is_empty() {
+                        over.store(true, Ordering::Relaxed);
+                    }
+                    progress(&outcome);
+                }
+            });
+        }
+    });
+    let mut outcome = outcome.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    outcome.failed.sort_by_key(|failed| failed.seed);
+    outcome.vacuous.sort_by_key(|vacuous| vacuous.0);
+    outcome
+}
+
+/// Runs one plan. A panic outside the simulated tasks is reported as a violation.
+pub fn one(plan: &Plan, trace: Trace) -> Verdict {
+    one_and(plan, trace, DRAWN.also)
+}
+
+/// Like [`one`], with the additional checker `also`.
+pub fn one_and(plan: &Plan, trace: Trace, also: fn(&Evidence, &Facts) -> Vec<Violation>) -> Verdict {
+    quiet_panics();
+    catch_unwind(AssertUnwindSafe(|| plan.run_and(trace, also))).unwrap_or_else(|cause| {
+        let text = cause
+            .downcast_ref::<String>()
+            .cloned()
+            .or_else(|| cause.downcast_ref::<&str>().map(|text| (*text).to_string()))
+            .unwrap_or_default();
+        Verdict {
+            violations: vec![Violation::new("panic", format!("outside of any task: {text}"))],
+            vacuous: None,
+            digest: 0,
+            counts: BTreeMap::new(),
+            operations: (0, 0),
+            polls: 0,
+            events: 0,
+            converged_ms: None,
+            lines: Vec::new(),
+            story: Vec::new(),
+        }
+    })
+}
+
+/// Stops panics of simulated code from being printed, because they are reported as violations.
+fn quiet_panics() {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    ONCE.call_once(|| {
+        let usual = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            if !crate::world::armed::disarm() {
+                usual(panic);
+            } else if let Some(place) = panic.location() {
+                PLACE.with(|at| *at.borrow_mut() = format!("{}:{}", place.file(), place.line()));
+            }
+        }));
+    });
+}
+
+/// Returns where the last panic of simulated code happened on this thread.
+pub(crate) fn panic_place() -> String {
+    PLACE.with(|at| at.take())
+}
+
+thread_local! {
+    static PLACE: std::cell::RefCell<String> = const { std::cell::RefCell::new(String::new()) };
+}

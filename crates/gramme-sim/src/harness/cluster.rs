@@ -1,0 +1,585 @@
+//! Real nodes on simulated hosts. The cluster starts the nodes, restarts them as a supervisor would, passes the calls
+//! of clients on, and applies faults.
+//!
+//! It also does what the server does around a node in production. When two hosts connect, each tells the other which
+//! data directory of that other host it remembers. A process whose store is broken is restarted. The production code
+//! ([`gramme_node::data_state`]) decides whether a directory is complete.
+
+use crate::check::history::Waited;
+use crate::workload::admin;
+use crate::workload::nemesis::Fault;
+use crate::workload::options::{Healer, Knobs};
+use crate::world::env::SimEnv;
+use crate::world::executor::Owner;
+use crate::world::timer::Sleep;
+use crate::world::{Server, World, name, node_id};
+use bytes::Bytes;
+use gramme_core::gossip::NodeFact;
+use gramme_core::limits::FREEZE_MS;
+use gramme_core::{Layout, Member, NodeId, StoreId};
+use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
+use gramme_node::request::{Call, Response};
+use gramme_node::rows::KIND_DATA;
+use gramme_node::{Env, Event, Fact, Mono, Node, Options, Ring};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The simulated cluster. Clones share its state.
+#[derive(Clone)]
+pub struct Cluster(Rc<Inner>);
+
+struct Inner {
+    world: Rc<World>,
+    layout: Arc<Layout>,
+    knobs: Knobs,
+    hosts: RefCell<Vec<Machine>>,
+    /// The hosts whose processes ended, with the time of each end.
+    ends: RefCell<Vec<(usize, u64)>>,
+    /// The number of administrators' orders that are being carried out.
+    orders: Rc<Cell<usize>>,
+}
+
+/// The state of one host, as its supervisor knows it.
+struct Machine {
+    nodes: Vec<Option<Node>>,
+    directory: Directory,
+    /// How many data directories the host has had.
+    directories: u64,
+    /// Whether the data directory was emptied.
+    wiped: bool,
+    /// Whether the process cannot go on, so that the supervisor must restart it.
+    unfit: bool,
+    /// Whether the process is finishing its requests before it ends.
+    draining: bool,
+    /// The last copy of the host's disk and data directory, if there is one.
+    copy: Option<(BTreeMap<Bytes, Bytes>, Directory)>,
+    /// Whether the disk was replaced by an earlier copy.
+    restored: bool,
+    /// Whether the host was destroyed and has not come back.
+    destroyed: bool,
+}
+
+/// How a call ended for the client.
+#[derive(Debug)]
+pub enum Called {
+    Answered(Response),
+    /// The host was down or out of reach, and read nothing of the request.
+    Unreachable,
+    /// The connection broke before the answer.
+    Broken,
+}
+
+/// A function that is told how long a call waited in the sockets of a frozen host, and what the node answered.
+pub type Heard = Box<dyn FnOnce(Waited, &Response)>;
+
+impl Cluster {
+    /// Returns a cluster whose hosts are all down.
+    pub fn new(world: Rc<World>, knobs: &Knobs) -> Cluster {
+        let members = (0..knobs.hosts).map(|host| member(host, knobs)).collect();
+        let layout = Layout::first(members, knobs.n, knobs.partitions).expect("drawn knobs make a layout");
+        let hosts = (0..knobs.machines())
+            .map(|host| Machine {
+                nodes: vec![None; knobs.shards],
+                directory: first_directory(host, &layout, knobs),
+                directories: 1,
+                wiped: false,
+                unfit: false,
+                draining: false,
+                copy: None,
+                restored: false,
+                destroyed: false,
+            })
+            .collect();
+        for host in 0..knobs.machines() {
+            world.set_clock(host, |clock| {
+                clock.wall_offset_ms = knobs.wall_offset_ms.get(host).copied().unwrap_or(0);
+                clock.mono_ppm = knobs.drift_ppm.get(host).copied().unwrap_or(0);
+                clock.wall_ppm = 10 * clock.mono_ppm;
+            });
+        }
+        let knobs = knobs.clone();
+        let inner = Rc::new(Inner {
+            world,
+            layout: Arc::new(layout),
+            knobs,
+            hosts: RefCell::new(hosts),
+            ends: RefCell::default(),
+            orders: Rc::default(),
+        });
+        let served_by: Weak<Inner> = Rc::downgrade(&inner);
+        inner.world.is_served_by(served_by);
+        Cluster(inner)
+    }
+
+    pub fn world(&self) -> &Rc<World> {
+        &self.0.world
+    }
+
+    pub fn layout(&self) -> &Arc<Layout> {
+        &self.0.layout
+    }
+
+    /// Returns the shards of a host that are running.
+    pub fn nodes(&self, host: usize) -> Vec<Node> {
+        self.0.hosts.borrow()[host].nodes.iter().flatten().cloned().collect()
+    }
+
+    /// Whether an administrator's order is still being carried out.
+    pub fn is_ordered_about(&self) -> bool {
+        self.0.orders.get() > 0
+    }
+
+    /// Returns the hosts whose processes ended between two true times, in nanoseconds.
+    pub fn ended_between(&self, from: u64, to: u64) -> BTreeSet<usize> {
+        self.0
+            .ends
+            .borrow()
+            .iter()
+            .filter(|(_, at)| (from..=to).contains(at))
+            .map(|(host, _)| *host)
+            .collect()
+    }
+
+    /// Whether a host's directory was emptied.
+    pub fn was_wiped(&self, host: usize) -> bool {
+        self.0.hosts.borrow()[host].wiped
+    }
+
+    /// Whether a host's disk was lost, or replaced by an old copy.
+    pub fn was_lost(&self, host: usize) -> bool {
+        let replaced = self.0.hosts.borrow()[host].restored;
+        self.was_wiped(host) || replaced || self.is_away(host)
+    }
+
+    /// Whether a host was destroyed and has not come back.
+    pub fn is_away(&self, host: usize) -> bool {
+        self.0.hosts.borrow()[host].destroyed
+    }
+
+    /// Starts a host that is down.
+    pub fn start(&self, host: usize) {
+        let world = &self.0.world;
+        if world.boot_of(host).is_some() || self.is_away(host) {
+            return;
+        }
+        let boot = world.start(host);
+        let (store, directory) = {
+            let mut hosts = self.0.hosts.borrow_mut();
+            (hosts[host].unfit, hosts[host].draining) = (false, false);
+            let directory = read_back(&hosts[host].directory, &self.0.all_nodes());
+            hosts[host].directory = directory;
+            (hosts[host].directory.store(), hosts[host].directory.state())
+        };
+        for shard in 0..self.0.knobs.shards {
+            let env = SimEnv::new(world.clone(), host, boot, shard);
+            let options = Options {
+                id: node_id(host),
+                fact: self.fact(host),
+                layout: self.0.layout.clone(),
+                shard,
+                shards: self.0.knobs.shards,
+                store,
+                directory,
+                cache_bytes: self.0.knobs.cache_bytes,
+                hint_bytes_max: HINT_BYTES_MAX,
+                request_ms: self.0.knobs.request_ms,
+                upkeep: gramme_node::Upkeep {
+                    expiry_after_ms: self.0.knobs.expiry_after_ms,
+                    audit_ms: self.0.knobs.audit_ms,
+                    scrub_ms: self.0.knobs.scrub_ms,
+                },
+                exchange: self.0.knobs.healer == Healer::Exchange,
+                mixes_ways: true,
+            };
+            let cluster = self.clone();
+            world.spawn(env.owner(), "shard", async move {
+                match Node::open(Env::new(env), options).await {
+                    Ok(node) => {
+                        cluster.opened(host, shard, node.clone());
+                        node.run().await;
+                    }
+                    Err(_) => cluster.0.hosts.borrow_mut()[host].unfit = true,
+                }
+            });
+        }
+    }
+
+    /// Notes that a shard has opened its store. Once all shards of a host have done so, the host accepts connections.
+    fn opened(&self, host: usize, shard: usize, node: Node) {
+        let all = {
+            let nodes = &mut self.0.hosts.borrow_mut()[host].nodes;
+            nodes[shard] = Some(node);
+            nodes.iter().all(Option::is_some)
+        };
+        if all {
+            self.0.world.listen(host);
+        }
+    }
+
+    /// Ends the process of a host. With `silently`, the host loses power, so that its peers notice only its silence.
+    pub fn stop(&self, host: usize, silently: bool) {
+        let nodes = {
+            let mut hosts = self.0.hosts.borrow_mut();
+            std::mem::replace(&mut hosts[host].nodes, vec![None; self.0.knobs.shards])
+        };
+        if self.0.world.boot_of(host).is_some() {
+            self.0.ends.borrow_mut().push((host, self.0.world.now()));
+        }
+        self.0.world.crash(host, silently);
+        if silently && self.0.world.with_disk(host, |disk| disk.lose_power()) {
+            ["lied", "fault: lie"].into_iter().for_each(|what| self.0.world.log.borrow_mut().count(what));
+        }
+        drop(nodes);
+    }
+
+    /// Restarts the processes that cannot go on, and notes which hosts have refilled their data.
+    pub fn supervise(&self) {
+        for host in 0..self.0.knobs.machines() {
+            let unfit = self.0.hosts.borrow()[host].unfit || self.0.world.is_broken(host);
+            if unfit && !self.0.world.is_frozen(host) {
+                self.stop(host, false);
+                self.start(host);
+            }
+            self.look_for_refilled(host);
+        }
+    }
+
+    /// Tells a host's data directory which shards have pulled everything that they had lost.
+    fn look_for_refilled(&self, host: usize) {
+        if self.0.hosts.borrow()[host].directory.state() != DataState::Refilling {
+            return;
+        }
+        for shard in 0..self.0.knobs.shards {
+            let node = self.0.hosts.borrow()[host].nodes[shard].clone();
+            let is_whole = |node: Node| {
+                let status = node.status();
+                status.directory == DataState::Refilling && status.refilling.is_empty()
+            };
+            let is_whole = node.is_some_and(is_whole);
+            let shards = self.0.knobs.shards;
+            if is_whole && self.0.hosts.borrow_mut()[host].directory.shard_is_refilled(shard, shards) {
+                self.0.world.log.borrow_mut().count("whole again");
+                self.0.tell_state(host);
+            }
+        }
+    }
+
+    fn fact(&self, host: usize) -> NodeFact {
+        let member = member(host, &self.0.knobs);
+        NodeFact {
+            name: member.name,
+            address: member.address,
+            http: member.http,
+            zone: member.zone,
+            ..NodeFact::default()
+        }
+    }
+
+    /// Applies a fault, or ends one.
+    pub fn suffer(&self, fault: Fault) {
+        let world = &self.0.world;
+        world.note("fault", 0, 0, || format!("{fault:?}"));
+        if let Some(kind) = fault.kind().filter(|_| self.takes_effect(fault)) {
+            world.log.borrow_mut().count(kind);
+        }
+        match fault {
+            Fault::Crash { host } => self.stop(host, false),
+            Fault::LoseUnsent { from, to } => world.lose_unsent(from, to),
+            Fault::PowerOff { host } => self.stop(host, true),
+            Fault::Drain { host } => self.drain(host),
+            Fault::Start { host } => self.start(host),
+            Fault::PowerLoss => {
+                world.log.borrow_mut().count("power lost");
+                (0..self.0.knobs.machines()).for_each(|host| self.stop(host, true));
+            }
+            Fault::Wipe { host } => self.wipe(host),
+            Fault::Destroy { host } => {
+                self.stop(host, true);
+                self.0.hosts.borrow_mut()[host].destroyed = true;
+            }
+            Fault::Order { host, order } => {
+                let (cluster, under_way) = (self.clone(), self.0.orders.clone());
+                under_way.set(under_way.get() + 1);
+                world.spawn(Owner::Harness, "order", async move {
+                    admin::carry_out(cluster, host, order).await;
+                    under_way.set(under_way.get() - 1);
+                });
+            }
+            Fault::Copy { host } => {
+                let rows = world.with_disk(host, |disk| disk.rows().clone());
+                let machine = &mut self.0.hosts.borrow_mut()[host];
+                machine.copy = Some((rows, machine.directory.clone()));
+            }
+            Fault::Restore { host } => self.restore(host),
+            Fault::Cut { from, to } => world.with_net(|net| net.cut(from, to)),
+            Fault::Mend { from, to } => self.net(|net| net.mend(from, to)),
+            Fault::Loss { permille } => self.net(|net| net.set_weather(|w| w.loss_permille = permille)),
+            Fault::Duplicate { permille } => {
+                self.net(|net| net.set_weather(|w| w.duplicate_permille = permille))
+            }
+            Fault::Hold { permille, up_to_ms } => {
+                self.net(|net| net.set_weather(|w| (w.held_permille, w.held_ms) = (permille, up_to_ms)));
+            }
+            Fault::Refuse { permille } => self.net(|net| net.set_weather(|w| w.refused_permille = permille)),
+            Fault::Slower { by } => self.net(|net| net.set_weather(|w| w.slower_by = by)),
+            Fault::SlowNode { host, factor } => self.net(|net| net.set_slow(host, factor)),
+            Fault::SlowDisk { host, factor } => {
+                world.with_disk(host, |disk| disk.condition.slow = factor.max(1))
+            }
+            Fault::SyncError { host } => world.with_disk(host, |disk| disk.condition.next_sync_fails = true),
+            Fault::Full { host, full } => world.with_disk(host, |disk| disk.fill(full)),
+            Fault::Busy { host, permille } => {
+                world.with_disk(host, |disk| disk.condition.busy_permille = permille);
+            }
+            Fault::ReadErrors { host, permille } => {
+                world.with_disk(host, |disk| disk.condition.read_errors_permille = permille);
+            }
+            Fault::Freeze { host } => world.freeze(host),
+            Fault::Thaw { host } => world.thaw(host),
+            Fault::Pause { host } => world.pause(host),
+            Fault::Slew { host, ppm } => world.set_clock(host, |clock| clock.slew(world.now(), ppm)),
+            Fault::Rot { host } => self.harm(host, false, ["rotted", "fault: rot"]),
+            Fault::SilentLoss { host } => self.harm(host, true, ["lost in silence", "fault: silent loss"]),
+            Fault::Lies { host, lies } => world.with_disk(host, |disk| disk.condition.lies = lies),
+            Fault::Stall { host, stalled } => {
+                world.log.borrow_mut().count("disk stalled");
+                world.with_disk(host, |disk| disk.condition.stalled = stalled);
+            }
+            Fault::ReadOnly { host, read_only } => {
+                world.log.borrow_mut().count("disk read-only");
+                world.with_disk(host, |disk| disk.condition.read_only = read_only);
+            }
+            Fault::ClockJump { host, by_ms } => world.set_clock(host, |clock| clock.wall_offset_ms += by_ms),
+        }
+    }
+
+    /// Whether a fault changes anything: for example, a host that is down cannot crash. Faults of the network and of
+    /// disks are counted elsewhere, each time that they take effect.
+    fn takes_effect(&self, fault: Fault) -> bool {
+        let is_up = |host: usize| self.0.world.boot_of(host).is_some();
+        match fault {
+            Fault::Crash { host }
+            | Fault::PowerOff { host }
+            | Fault::Drain { host }
+            | Fault::Destroy { host }
+            | Fault::Pause { host }
+            | Fault::Freeze { host } => is_up(host),
+            Fault::PowerLoss => (0..self.0.knobs.machines()).any(is_up),
+            Fault::Restore { host } => self.0.hosts.borrow()[host].copy.is_some(),
+            Fault::Wipe { .. } | Fault::ClockJump { .. } | Fault::Slew { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// Ends every fault and starts every host that is down, except for destroyed hosts that were declared lost. Wrong
+    /// clocks stay wrong.
+    pub fn heal(&self, lost: &BTreeSet<usize>) {
+        let world = &self.0.world;
+        self.net(|net| net.mend_all());
+        for host in 0..self.0.knobs.machines() {
+            if self.is_away(host) {
+                // A destroyed host that nobody declared lost comes back, as if it had only been away for long.
+                self.0.hosts.borrow_mut()[host].destroyed = lost.contains(&host) && !self.0.knobs.lost_return;
+            }
+            world.with_disk(host, |disk| disk.condition = Default::default());
+            if world.is_frozen(host) {
+                world.thaw(host);
+            }
+            if self.0.hosts.borrow()[host].draining {
+                self.stop(host, false);
+            }
+            self.start(host);
+        }
+    }
+
+    /// Calls a node as a client does. `heard` gets the node's answer even if the client no longer waits.
+    pub async fn call(&self, host: usize, call: Call, heard: Heard) -> Called {
+        let shard = call.request.shard(self.0.knobs.partitions, self.0.knobs.shards);
+        self.call_shard(host, shard, call, heard).await
+    }
+
+    /// Calls one shard of a node; see [`Cluster::call`].
+    pub async fn call_shard(&self, host: usize, shard: usize, call: Call, heard: Heard) -> Called {
+        let world = &self.0.world;
+        self.travel(host).await;
+        let node = self.0.hosts.borrow()[host].nodes[shard].clone();
+        let (Some(boot), Some(node), true) = (world.boot_of(host), node, world.listens(host)) else {
+            return Called::Unreachable;
+        };
+        if shard > 0 {
+            world.log.borrow_mut().count("both shards");
+        }
+        let (answer, answered) = oneshot::channel();
+        let arrived = world.now();
+        let lost = world.hosts.borrow()[host].clock.lost;
+        let clock = world.clone();
+        // A node that runs finds a client's connection empty until the call arrives.
+        let emptied = (!world.is_frozen(host)).then(|| Mono(world.hosts.borrow()[host].clock.mono(arrived)));
+        world.spawn(Owner::Host { host, boot }, "door", async move {
+            let slept = clock.hosts.borrow()[host].clock.lost - lost;
+            let waited = Waited { ns: clock.now() - arrived, paused_ns: slept };
+            if waited.ns > FREEZE_MS * 1_000_000 {
+                clock.log.borrow_mut().count("waited through a freeze");
+            }
+            let response = node.call(Call { emptied, ..call }).await;
+            heard(waited, &response);
+            // Sending fails if the client no longer waits. That is no error.
+            let _ = answer.send(response);
+        });
+        match answered.await {
+            Ok(response) => {
+                self.travel(host).await;
+                Called::Answered(response)
+            }
+            Err(_) => Called::Broken,
+        }
+    }
+
+    async fn travel(&self, host: usize) {
+        let span = self.0.world.net_delay(host, host);
+        Sleep::span(self.0.world.clone(), span).await;
+    }
+
+    /// Asks a process to end. It finishes its requests, and then the supervisor restarts it.
+    fn drain(&self, host: usize) {
+        let nodes = self.nodes(host);
+        let Some(boot) = self.0.world.boot_of(host) else { return };
+        let cluster = self.clone();
+        self.0.hosts.borrow_mut()[host].draining = true;
+        self.0.world.spawn(Owner::Host { host, boot }, "drain", async move {
+            for node in nodes {
+                node.drain().await;
+            }
+            // TCP delivers what a process has written before it ends.
+            let mut held_ms = 0;
+            cluster.net(|net| held_ms = net.weather().held_ms);
+            Sleep::span(cluster.0.world.clone(), held_ms * 1_000_000).await;
+            cluster.0.world.log.borrow_mut().count("drained");
+            cluster.0.hosts.borrow_mut()[host].unfit = true;
+        });
+    }
+
+    fn harm(&self, host: usize, silently: bool, counted: [&'static str; 2]) {
+        if self.0.world.with_disk(host, |disk| disk.harm(silently, |key| key.get(2) == Some(&KIND_DATA))) {
+            counted.into_iter().for_each(|what| self.0.world.log.borrow_mut().count(what));
+        }
+    }
+
+    fn wipe(&self, host: usize) {
+        self.stop(host, false);
+        self.0.world.log.borrow_mut().count("wiped");
+        self.0.world.with_disk(host, |disk| disk.wipe());
+        let machine = &mut self.0.hosts.borrow_mut()[host];
+        let store = store_of(host, machine.directories, &self.0.knobs);
+        machine.directories += 1;
+        machine.wiped = true;
+        let others = others(host, &self.0.layout);
+        machine.directory = Directory::new(store, DataState::Unverified, Vec::new(), BTreeMap::new(), others);
+    }
+
+    /// Replaces a host's disk by the last copy of it, if there is one.
+    fn restore(&self, host: usize) {
+        let Some((rows, directory)) = self.0.hosts.borrow_mut()[host].copy.take() else { return };
+        self.0.hosts.borrow_mut()[host].restored = true;
+        self.stop(host, false);
+        self.0.world.log.borrow_mut().count("restored");
+        self.0.world.with_disk(host, |disk| disk.replace(rows));
+        self.0.hosts.borrow_mut()[host].directory = directory;
+    }
+
+    fn net(&self, change: impl FnOnce(&mut crate::world::net::Net)) {
+        self.0.world.with_net(|net| {
+            change(net);
+            Default::default()
+        });
+    }
+}
+
+impl Inner {
+    fn all_nodes(&self) -> Vec<NodeId> {
+        (0..self.knobs.machines()).map(node_id).collect()
+    }
+
+    /// Tells the shards of a host the state of its directory.
+    fn tell_state(&self, host: usize) {
+        let state = self.hosts.borrow()[host].directory.state();
+        if let Some(boot) = self.world.boot_of(host) {
+            for shard in 0..self.knobs.shards {
+                self.world.tell(host, boot, shard, Event::Fact(Fact::Directory(state)));
+            }
+        }
+    }
+
+    /// Changes a host's data directory, and tells the host's shards if the state of the directory has changed.
+    fn change(&self, host: usize, change: impl FnOnce(&mut Directory)) {
+        let before = self.hosts.borrow()[host].directory.state();
+        change(&mut self.hosts.borrow_mut()[host].directory);
+        if self.hosts.borrow()[host].directory.state() != before {
+            self.tell_state(host);
+        }
+    }
+}
+
+impl Server for Inner {
+    fn met(&self, host: usize, peer: usize) {
+        let remembered = {
+            let mut hosts = self.hosts.borrow_mut();
+            let shown = hosts[host].directory.store();
+            let (known, remembered) = hosts[peer].directory.meet(node_id(host), shown);
+            hosts[peer].directory.remember(node_id(host), known);
+            remembered
+        };
+        self.change(host, |directory| _ = directory.told(node_id(peer), remembered));
+    }
+
+    /// Passes no hearsay about members that never started, because the simulator starts every host.
+    fn ring_is(&self, host: usize, ring: &Ring) {
+        let others = others(host, &ring.newest);
+        self.change(host, |directory| _ = directory.members_are(others, Hearsay::default()));
+    }
+}
+
+fn others(host: usize, layout: &Layout) -> BTreeSet<NodeId> {
+    layout.members().iter().map(|member| member.id).filter(|&id| id != node_id(host)).collect()
+}
+
+/// Returns the id of a host's data directory; `number` counts the directories that the host had before.
+fn store_of(host: usize, number: u64, knobs: &Knobs) -> StoreId {
+    StoreId(number * knobs.machines() as u64 + host as u64 + 1)
+}
+
+/// Returns the data directory that a host begins with: one that has met its peers before, or a new one.
+fn first_directory(host: usize, layout: &Layout, knobs: &Knobs) -> Directory {
+    let store = |host| store_of(host, 0, knobs);
+    let others = others(host, layout);
+    if knobs.begin_unproven {
+        return Directory::new(store(host), DataState::Unverified, Vec::new(), BTreeMap::new(), others);
+    }
+    let peers = (0..knobs.machines()).filter(|&peer| peer != host);
+    let peers = peers.map(|peer| (node_id(peer), KnownStores { first: store(peer), other: None })).collect();
+    Directory::new(store(host), DataState::Complete, Vec::new(), peers, others)
+}
+
+/// Returns the data directory as a restarted process reads it from the disk.
+fn read_back(before: &Directory, nodes: &[NodeId]) -> Directory {
+    let peers = nodes.iter().filter_map(|&node| Some((node, before.stores_of(node)?))).collect();
+    let others = before.others().clone();
+    Directory::new(before.store(), before.state(), before.elsewhere().to_vec(), peers, others)
+}
+
+fn member(host: usize, knobs: &Knobs) -> Member {
+    Member {
+        id: node_id(host),
+        name: name(host),
+        address: format!("{}:7402", name(host)),
+        http: format!("{}:7400", name(host)),
+        zone: format!("z{}", host % knobs.zones.max(1)),
+        weight: 1,
+    }
+}
+
+/// The most bytes of hints that one shard keeps. No run writes as much.
+const HINT_BYTES_MAX: u64 = 1 << 30;

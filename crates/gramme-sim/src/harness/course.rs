@@ -1,0 +1,599 @@
+//! The phases of a run. *Work*: clients send requests while faults happen. *Heal*: every fault ends, and hosts that
+//! are down start. *Quiet*: no client asks for anything, and the cluster must converge by itself within a time limit.
+//! *Dump*: the harness reads the disks while the world stands still. *Last reads*: their answers must match the dumps.
+//!
+//! Between the work and the dump nobody reads, so that no read repairs what the checkers measure. With
+//! [`Healer::Reads`] the opposite holds: one read of each key is all that heals the cluster.
+
+use crate::check::evidence::{Claims, Dump, Evidence, RingSeen};
+use crate::check::history::{History, PutOp};
+use crate::check::{convergence, ring};
+use crate::harness::cluster::Cluster;
+use crate::harness::run::Plan;
+use crate::workload::client::Client;
+use crate::workload::counter::{CounterClient, counter_key};
+use crate::workload::fields::{FieldsClient, hash};
+use crate::workload::last_reads::Asker;
+use crate::workload::nemesis::Fault;
+use crate::workload::options::{HOUR_MS, Healer};
+use crate::workload::queue::{QueueClient, queue_key};
+use crate::workload::redis::is_redis_key;
+use crate::workload::redis::phases::Phases;
+use crate::workload::watcher::Watcher;
+use crate::workload::{self, LWW, OWN};
+use crate::world::executor::Owner;
+use crate::world::rng::Rng;
+use crate::world::timer::Sleep;
+use crate::world::{World, host_of, node_id};
+use bytes::Bytes;
+use gramme_core::bucket::BucketSettings;
+use gramme_core::gossip::Name;
+
+use gramme_core::limits::{AUDIT_MS, CLOCK_AHEAD_MS_MAX, SIBLINGS_MAX};
+use gramme_core::paxos::Decree;
+use gramme_core::record::Content;
+use gramme_core::{Key, Layout, LayoutHash, RequestId};
+use gramme_node::request::{Call, Request};
+use gramme_node::rows::{self, KIND_CLUSTER, KIND_REPLICA, decode_known};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The phases of one run of a plan, and their shared state.
+pub struct Course<'a> {
+    plan: &'a Plan,
+    world: Rc<World>,
+    cluster: Cluster,
+    keys: Rc<Vec<Key>>,
+    history: Rc<RefCell<History>>,
+    working: Rc<Cell<usize>>,
+    layouts: RefCell<BTreeMap<Decree, BTreeSet<LayoutHash>>>,
+    redis: Option<Phases<'a>>,
+}
+
+impl<'a> Course<'a> {
+    /// Prepares the run of a plan in a new world.
+    pub fn new(world: Rc<World>, plan: &'a Plan) -> Course<'a> {
+        let keys = workload::keys(&plan.knobs)
+            .into_iter()
+            .map(|(bucket, key)| Key::new(bucket, key.as_bytes()).expect("the workload's keys are keys"))
+            .chain((plan.knobs.fields_clients > 0).then(hash))
+            .chain((plan.knobs.counter_clients > 0).then(counter_key))
+            .chain((plan.knobs.queue_clients > 0).then(queue_key))
+            .collect();
+        let cluster = Cluster::new(world.clone(), &plan.knobs);
+        let history = Rc::default();
+        let (working, layouts) = (Rc::default(), RefCell::default());
+        let redis = Phases::new(plan, &cluster);
+        Course { plan, world, cluster, keys: Rc::new(keys), history, working, layouts, redis }
+    }
+
+    /// Runs all phases; returns `None` if an error ended the run.
+    pub fn carry_out(&self) -> Option<(Evidence, Facts)> {
+        if self.plan.knobs.buffered {
+            let hosts = 0..self.plan.knobs.machines();
+            hosts.for_each(|host| {
+                self.world.with_disk(host, |disk| disk.witness = Some(Default::default()));
+            });
+        }
+        self.work();
+        self.redis.iter().for_each(Phases::after_work);
+        let tombstones = self.dumps().iter().map(Dump::tombstones).sum();
+        let mut facts = Facts { worked_until: self.world.now(), tombstones, ..Facts::default() };
+        self.heal();
+        self.advance(self.now_ms() + self.plan.knobs.linger_ms);
+        let mut unread = Vec::new();
+        match self.plan.knobs.healer {
+            Healer::Exchange => facts.converged_ms = self.converge(),
+            Healer::Reads => {
+                self.await_ring();
+                // A read does not repair a large collection that its node has just seen change.
+                if self.plan.knobs.fields_clients > 0 {
+                    self.asker().read_all();
+                    self.advance(self.now_ms() + SETTLE_MS);
+                }
+                unread = self.asker().read_all();
+                self.advance(self.now_ms() + SETTLE_MS);
+                self.await_late_hints();
+            }
+        }
+        let (dumps, claims) = (self.dumps(), self.claims());
+        let asker = self.asker();
+        if self.plan.knobs.healer == Healer::Exchange {
+            self.history.borrow_mut().converged_at = self.world.now();
+            unread = self.read_settled();
+            // A home that lost its copy may lack a tombstone that other homes still have, and the first read finds
+            // what a disk lost silently. Each of these causes one repair, so the repairs of this first round do not
+            // count.
+            asker.read_all();
+            self.advance(self.now_ms() + LOOK_MS);
+            let repairs = self.counted("read repair");
+            asker.read_all();
+            // If the run did not wait until all expired values had tombstones, nodes may still write such tombstones
+            // after the first round, and these cause repairs too.
+            if claims.buried || !claims.buries {
+                facts.needless_repairs = self.counted("read repair") - repairs;
+            }
+        }
+        facts.counts = self.world.log.borrow().counts().clone();
+        // Kept hash trees do not show rows that were damaged or lost silently after the trees were built.
+        let is_sound = !(0..self.plan.knobs.machines()).any(|host| self.is_liar(host));
+        if self.plan.knobs.audit_ms < SHORT_AUDIT_MS && is_sound {
+            facts.wrong_trees = asker.verify_trees();
+        }
+        let settings = asker.settings();
+        let listed = asker.list_all();
+        let mut history = std::mem::take(&mut *self.history.borrow_mut());
+        history.redis = self.redis.as_ref().map(|redis| redis.finish(asker.hosts.clone()));
+        let evidence = Evidence {
+            unread,
+            settings,
+            listed,
+            mortal: self.mortal(&history, &dumps),
+            lost_in_memory: self.lost_in_memory(&history),
+            forgotten_by: self.forgotten_by(&history),
+            last_writer_wins: BTreeSet::from([LWW.to_string()]),
+            ring: RingSeen {
+                first: self.cluster.layout().clone(),
+                under: self.layouts.take(),
+                lost: self.lost().into_iter().map(node_id).collect(),
+            },
+            ..Evidence::new(asker.layout.clone(), history, dumps, claims)
+        };
+        self.world.trouble().is_none().then_some((evidence, facts))
+    }
+
+    fn work(&self) {
+        (0..self.plan.knobs.machines()).for_each(|host| self.cluster.start(host));
+        self.advance(MEET_MS);
+        self.spawn_settings();
+        self.spawn_clients();
+        for timed in &self.plan.faults {
+            self.advance(timed.at_ms);
+            self.cluster.suffer(timed.fault);
+        }
+        self.advance(self.plan.knobs.length_ms);
+        while (self.working.get() > 0 || self.cluster.is_ordered_about())
+            && self.world.trouble().is_none()
+            && self.now_ms() < PATIENCE_MS
+        {
+            self.advance(self.now_ms() + 100);
+        }
+    }
+
+    fn heal(&self) {
+        self.cluster.heal(&self.lost());
+        self.advance(self.now_ms() + HEAL_MS);
+        // Heals once more, after the supervisor has restarted every process that the last faults broke.
+        self.cluster.heal(&self.lost());
+    }
+
+    /// Returns the hosts that were declared lost.
+    fn lost(&self) -> BTreeSet<usize> {
+        let dumps: Vec<Dump> = (0..self.plan.knobs.machines()).map(|host| dump(&self.world, host)).collect();
+        let lost = ring::lost(&ring::newest(self.cluster.layout(), &dumps));
+        lost.into_iter().filter_map(host_of).collect()
+    }
+
+    /// Returns the newest layout that any node knows.
+    fn layout(&self) -> Arc<Layout> {
+        ring::newest(self.cluster.layout(), &self.dumps()).head().1.clone()
+    }
+
+    fn asker(&self) -> Asker<'_> {
+        let layout = self.layout();
+        let hosts = layout.members().iter().filter_map(|member| host_of(member.id)).collect();
+        Asker { cluster: &self.cluster, layout, hosts, knobs: &self.plan.knobs, keys: &self.keys }
+    }
+
+    /// Waits until the nodes have finished every committed ring change, without any client.
+    fn await_ring(&self) {
+        let until = self.now_ms() + CONVERGE_MS;
+        let is_changing = || !ring::differences(self.cluster.layout(), &self.dumps()).is_empty();
+        while self.plan.knobs.spares > 0 && self.now_ms() < until && is_changing() {
+            self.advance(self.now_ms() + LOOK_MS);
+        }
+    }
+
+    /// Notes every layout that any node knows, with its number.
+    fn note_layouts(&self) {
+        if self.plan.knobs.spares == 0 {
+            return;
+        }
+        let mut under = self.layouts.borrow_mut();
+        let from = rows::node_row(KIND_CLUSTER, &[]);
+        for host in 0..self.plan.knobs.machines() {
+            self.world.with_disk(host, |disk| {
+                let rows = disk.rows().range(from.clone()..).take_while(|(row, _)| row.starts_with(&from));
+                for (name, _) in rows.filter_map(|(_, value)| decode_known(value).ok()) {
+                    if let Name::Layout(decree, hash) = name {
+                        under.entry(decree).or_default().insert(hash);
+                    }
+                }
+            });
+        }
+    }
+
+    /// Waits until no hint is left. A frame that was held back for long may still bring a hint, which its fallback
+    /// then hands over.
+    fn await_late_hints(&self) {
+        let until = self.now_ms() + SETTLE_MS;
+        let is_kept = || self.dumps().iter().any(|dump| !dump.hints.is_empty());
+        while self.now_ms() < until && is_kept() {
+            self.advance(self.now_ms() + LOOK_MS);
+        }
+    }
+
+    /// Lets the cluster converge: no client asks for anything until all homes hold the same, or [`CONVERGE_MS`] have
+    /// passed. Returns how long it took. If homes still differ at the end, the checkers report it.
+    fn converge(&self) -> Option<u64> {
+        let began = self.now_ms();
+        let first = self.cluster.layout();
+        while self.now_ms() < began + CONVERGE_MS && self.world.trouble().is_none() {
+            let hosts = 0..self.plan.knobs.machines();
+            let idle = hosts
+                .into_iter()
+                .all(|host| self.cluster.is_away(host) || self.world.with_disk(host, |disk| disk.is_idle()));
+            let dumps = self.dumps();
+            if idle
+                && ring::differences(first, &dumps).is_empty()
+                && convergence::differences(ring::newest(first, &dumps).head().1, &dumps, self.claims())
+                    .is_empty()
+            {
+                return Some(self.now_ms() - began);
+            }
+            let step = if self.now_ms() < began + SOON_MS { LOOK_MS } else { LATE_LOOK_MS };
+            self.advance(self.now_ms() + step);
+        }
+        None
+    }
+
+    /// Reads every key once, as a client does, at one of the nodes. Returns the keys that could not be read.
+    fn read_settled(&self) -> Vec<(Key, String)> {
+        let mut unread = Vec::new();
+        for key in 0..self.keys.len() {
+            // A single attempt may fail because a frame is late.
+            if !(0..READ_ATTEMPTS).any(|attempt| self.read_as_client(key, attempt)) {
+                unread.push((self.keys[key].clone(), "no node answered".to_string()));
+            }
+        }
+        unread
+    }
+
+    fn read_as_client(&self, key: usize, attempt: usize) -> bool {
+        let knobs = &self.plan.knobs;
+        let (cluster, keys, history) = (self.cluster.clone(), self.keys.clone(), self.history.clone());
+        let mut reader = Client::new(knobs.clients, cluster, knobs, keys, history);
+        let hosts = self.asker().hosts;
+        let host = hosts[(key + attempt + self.plan.seed as usize % hosts.len()) % hosts.len()];
+        let read = async move { reader.get(host, key, None, 0, None).await };
+        self.world.run_for(READ_MS * 1_000_000, read).flatten().is_some()
+    }
+
+    fn dumps(&self) -> Vec<Dump> {
+        let hosts = (0..self.plan.knobs.machines()).filter(|&host| !self.cluster.is_away(host));
+        let dumps: Vec<Dump> = hosts.map(|host| dump(&self.world, host)).collect();
+        let first = self.cluster.layout();
+        let chain = ring::newest(first, &dumps);
+        let was_lost = |dump: &Dump| host_of(dump.node).is_some_and(|host| self.cluster.was_lost(host));
+        let is_stranger = |dump: &Dump| ring::is_stranger(&chain, first, dump, &dumps, was_lost(dump));
+        let strange: Vec<bool> = dumps.iter().map(is_stranger).collect();
+        dumps.into_iter().zip(strange).filter(|(_, strange)| !strange).map(|(dump, _)| dump).collect()
+    }
+
+    fn counted(&self, what: &str) -> u64 {
+        self.world.log.borrow().counts().get(what).copied().unwrap_or(0)
+    }
+
+    fn claims(&self) -> Claims {
+        let disk_lost = (0..self.plan.knobs.machines()).any(|host| self.cluster.was_lost(host));
+        let node_lost = !self.lost().is_empty();
+        // `drained` is true in every run, because fallbacks hand over their hints whatever else heals the cluster.
+        let any = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|timed| is(&timed.fault));
+        let silent_loss = any(|fault| matches!(fault, Fault::SilentLoss { .. } | Fault::Lies { .. }));
+        // If a disk loses a row after its hash tree was built, only the next scrub notices it, a week later.
+        let lost_beneath = any(|fault| matches!(fault, Fault::SilentLoss { .. }));
+        let unseen_loss = lost_beneath && self.plan.knobs.scrub_ms > CONVERGE_MS;
+        // With two homes, nobody else can supply a page that contains a damaged row. If no other home has the row at
+        // all, no node knows its key, and no session that must read the whole partition ends before a client has read
+        // that key.
+        let unnamed_rot = self.has_unnamed_rot();
+        let pages_missing =
+            self.plan.knobs.n < 3 && any(|fault| matches!(fault, Fault::Rot { .. })) || unnamed_rot;
+        // If a clock jumps forward by more than the time that expired values are kept, a node may replace them at
+        // once.
+        let leaps =
+            any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= HOUR_MS));
+        let buries = self.plan.knobs.buries() || leaps;
+        let buried = buries && self.has_right_clocks() && self.plan.knobs.healer == Healer::Exchange;
+        let steady_clocks = self.are_within(CLOCK_AHEAD_MS_MAX / 2);
+        let time_known = self.plan.has_one_wrong_clock();
+        // A home looks at a tombstone a few seconds after the delete, by cluster time. If most clocks are set back, that
+        // time comes later.
+        let set_back = !time_known
+            && any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if *by_ms < SET_BACK_MS));
+        let claims = Claims { time_known, buries, buried, steady_clocks, unnamed_rot, ..Claims::default() };
+        let first_fault_ms = self.plan.faults.iter().map(|timed| timed.at_ms).min();
+        let healthy_until = first_fault_ms.map_or(u64::MAX, |at_ms| at_ms * 1_000_000);
+        let claims = Claims { healthy_until, keeps_names: self.are_within(HOUR_MS / 6), ..claims };
+        let claims = Claims { disk_lost, node_lost, silent_loss, converged: true, drained: true, ..claims };
+        match self.plan.knobs.healer {
+            // If a row disappears from a disk while it is cached, reads do not notice it.
+            Healer::Reads => Claims {
+                hints_count: true,
+                converged: !(lost_beneath && self.plan.knobs.cache_bytes > 0),
+                ..claims
+            },
+            Healer::Exchange => Claims {
+                clocks: !pages_missing,
+                // If a lost disk was the only one that had seen a write, no node can say what became of the write. And
+                // homes remove a tombstone whose row is damaged only after a client has read its key.
+                reclaimed: !set_back
+                    && !disk_lost
+                    && !silent_loss
+                    && !any(|fault| matches!(fault, Fault::Rot { .. })),
+                converged: !unseen_loss && !unnamed_rot,
+                // If a disk may have lost a row and no node noticed it, homes may differ, and the run does not wait
+                // until every expired value is replaced.
+                buried: claims.buried && !unseen_loss,
+                hints_count: disk_lost || pages_missing,
+                ..claims
+            },
+        }
+    }
+
+    /// Whether a row is damaged on one host and missing on all others.
+    fn has_unnamed_rot(&self) -> bool {
+        let hosts = 0..self.plan.knobs.machines();
+        let has = |host: usize, row: &Bytes| {
+            self.world.with_disk(host, |disk| disk.rows().contains_key(row) && !disk.rotten().contains(row))
+        };
+        let is_named = |row: &Bytes| hosts.clone().any(|host| has(host, row));
+        hosts.clone().any(|host| {
+            let rotten = self.world.with_disk(host, |disk| disk.rotten().clone());
+            !rotten.iter().all(is_named)
+        })
+    }
+
+    /// Runs the world until this time, and lets the supervisor restart processes meanwhile.
+    fn advance(&self, until_ms: u64) {
+        while self.now_ms() < until_ms && self.world.trouble().is_none() {
+            let next = (self.now_ms() + SUPERVISE_MS).min(until_ms);
+            self.world.run_until(next * 1_000_000);
+            self.cluster.supervise();
+            self.note_layouts();
+        }
+    }
+
+    /// Changes the settings of one bucket twice, at two nodes. The later change must win everywhere.
+    fn spawn_settings(&self) {
+        let mut rng = Rng::stream(self.plan.seed, "settings", 0);
+        let siblings_max = self.plan.knobs.siblings_max;
+        let buffered = self.plan.knobs.buffered && rng.chance(500);
+        for (at_ms, siblings_max) in
+            [(self.now_ms(), siblings_max), (rng.between(600, 3000), siblings_max + 1)]
+        {
+            let cluster = self.cluster.clone();
+            let host = rng.index(self.plan.knobs.hosts);
+            self.world.spawn(Owner::Harness, "settings", async move {
+                Sleep::until(cluster.world().clone(), at_ms * 1_000_000).await;
+                let siblings_max = siblings_max.min(SIBLINGS_MAX as u64);
+                let settings = BucketSettings { siblings_max, buffered, ..BucketSettings::default_of(OWN) };
+                let request = Request::SetBucket(OWN.to_string(), settings);
+                cluster.call(host, Call::new(1000, request), Box::new(|_, _| {})).await;
+            });
+        }
+    }
+
+    fn spawn_clients(&self) {
+        for (number, steps) in self.plan.clients.iter().enumerate() {
+            let client = Client::new(
+                number,
+                self.cluster.clone(),
+                &self.plan.knobs,
+                self.keys.clone(),
+                self.history.clone(),
+            );
+            self.spawn_client(client.run(steps.clone()));
+        }
+        for number in 0..self.plan.knobs.fields_clients {
+            let (cluster, history) = (self.cluster.clone(), self.history.clone());
+            let client = FieldsClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
+            self.spawn_client(client.run());
+        }
+        for number in 0..self.plan.knobs.counter_clients {
+            let (cluster, history) = (self.cluster.clone(), self.history.clone());
+            let client = CounterClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
+            self.spawn_client(client.run());
+        }
+        for number in 0..self.plan.knobs.queue_clients {
+            let (cluster, history) = (self.cluster.clone(), self.history.clone());
+            let client = QueueClient::new(number, self.plan.seed, cluster, &self.plan.knobs, history);
+            self.spawn_client(client.run());
+        }
+        if self.plan.knobs.watches {
+            let (cluster, keys, history) = (self.cluster.clone(), self.keys.clone(), self.history.clone());
+            self.spawn_client(Watcher::new(self.plan.seed, cluster, &self.plan.knobs, keys, history).run());
+        }
+        self.redis.iter().flat_map(Phases::clients).for_each(|client| self.spawn_client(client));
+    }
+
+    fn spawn_client(&self, work: impl Future<Output = ()> + 'static) {
+        let working = self.working.clone();
+        working.set(working.get() + 1);
+        self.world.spawn(Owner::Harness, "client", async move {
+            work.await;
+            working.set(working.get() - 1);
+        });
+    }
+
+    fn mortal(&self, history: &History, dumps: &[Dump]) -> BTreeSet<Key> {
+        let lived = |step: &&workload::Step| matches!(step.action, workload::Action::Put { ttl_ms, .. } if ttl_ms > 0);
+        let steps = self.plan.clients.iter().flatten().filter(lived);
+        let written: BTreeSet<&Key> = history
+            .puts
+            .iter()
+            .filter(|op| matches!(op.content, Content::Value(_)))
+            .map(|op| &op.key)
+            .collect();
+        let stored = dumps.iter().flat_map(|dump| &dump.data);
+        let leases = stored.filter(|(key, record)| is_redis_key(key) && record.expires_ms().is_some());
+        let keys = steps.map(|step| &self.keys[step.key]).filter(|key| written.contains(key));
+        keys.chain(leases.map(|(key, _)| key)).cloned().collect()
+    }
+
+    /// Whether all wall clocks are right within a second during the whole run.
+    fn has_right_clocks(&self) -> bool {
+        self.are_within(RIGHT_CLOCK_MS)
+    }
+
+    fn are_within(&self, ms: u64) -> bool {
+        let is_jump = |timed: &crate::workload::nemesis::Timed| {
+            matches!(timed.fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. })
+        };
+        let is_right = |offset: &i64| offset.unsigned_abs() < ms;
+        self.plan.knobs.wall_offset_ms.iter().all(is_right) && !self.plan.faults.iter().any(is_jump)
+    }
+
+    /// Returns the acknowledged buffered writes that may be lost. For such a write, no reliable disk ever had it, and
+    /// each home that acknowledged it either ended before the write was on disk, or has a disk that lost it later.
+    fn lost_in_memory(&self, history: &History) -> BTreeSet<RequestId> {
+        let lost: BTreeSet<RequestId> =
+            history.puts.iter().filter(|op| self.is_lost_in_memory(op)).map(|op| op.request).collect();
+        self.world.log.borrow_mut().count_many("lost in memory", lost.len() as u64);
+        lost
+    }
+
+    /// See [`Evidence::forgotten_by`]. Readers of a slow or full disk see its older state.
+    fn forgotten_by(&self, history: &History) -> BTreeMap<RequestId, usize> {
+        let ill = self.ill_disks().len();
+        let buffered = history.puts.iter().filter(|op| op.done.as_ref().is_some_and(|done| done.buffered));
+        let counted = buffered.map(|op| (op.request, ill + self.ended_meanwhile(op).len()));
+        counted.filter(|(_, forgotten)| *forgotten > 0).collect()
+    }
+
+    /// Returns the hosts that ended while they may have held a write only in memory.
+    fn ended_meanwhile(&self, op: &PutOp) -> BTreeSet<usize> {
+        let window = if self.ill_disks().is_empty() { WINDOW_MS } else { LONG_WINDOW_MS };
+        let until = op.returned.unwrap_or(op.invoked) + window * 1_000_000;
+        self.cluster.ended_between(op.invoked, until)
+    }
+
+    fn is_lost_in_memory(&self, op: &PutOp) -> bool {
+        let (Some(done), Some(dot)) = (&op.done, op.told_dot()) else {
+            return false;
+        };
+        let key = op.key.joined();
+        let keeps = |host: &usize| !self.cluster.was_lost(*host) && !self.is_liar(*host);
+        let has_had = |host: usize| {
+            self.world.with_disk(host, |disk| {
+                let past = disk.witness.as_ref().and_then(|witness| witness.get(key));
+                past.is_some_and(|past| past.covers(dot))
+            })
+        };
+        let (kept, lost): (Vec<usize>, Vec<usize>) =
+            (0..self.plan.knobs.machines()).filter(|host| has_had(*host)).partition(keeps);
+        let gone: BTreeSet<usize> = self.ended_meanwhile(op).into_iter().chain(lost).collect();
+        done.buffered && kept.is_empty() && gone.len() >= usize::from(done.acks.homes)
+    }
+
+    /// Whether a host's disk may lose rows after it reported them as durable.
+    fn is_liar(&self, host: usize) -> bool {
+        self.plan.faults.iter().any(|timed| {
+            let of = match timed.fault {
+                Fault::SilentLoss { host } | Fault::Lies { host, .. } | Fault::Rot { host } => Some(host),
+                _ => None,
+            };
+            of == Some(host)
+        })
+    }
+
+    /// Returns the hosts that were frozen for a while, or whose disk was slow, busy, stalled or full. On such hosts,
+    /// writes stay in memory for longer.
+    fn ill_disks(&self) -> BTreeSet<usize> {
+        let ill = self.plan.faults.iter().filter_map(|timed| match timed.fault {
+            Fault::SlowDisk { host, .. }
+            | Fault::Stall { host, .. }
+            | Fault::Full { host, .. }
+            | Fault::Busy { host, .. }
+            | Fault::Freeze { host } => Some(host),
+            _ => None,
+        });
+        ill.collect()
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.world.now() / 1_000_000
+    }
+}
+
+/// What the harness knows of a run beyond the evidence.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// When the clients had finished and no new fault came, in nanoseconds.
+    pub worked_until: u64,
+    /// How long the cluster then took to converge by itself, in milliseconds.
+    pub converged_ms: Option<u64>,
+    /// The number of repairs that were caused by reads of keys on which all homes agreed.
+    pub needless_repairs: u64,
+    /// A description of each kept hash tree that differs from the rows of its home.
+    pub wrong_trees: Vec<String>,
+    /// How often each event had happened when the last reads had ended.
+    pub counts: BTreeMap<&'static str, u64>,
+    /// The number of keys for which a disk held nothing but tombstones when the faults ended, over all disks.
+    pub tombstones: usize,
+}
+
+/// Returns the durable contents of a host's disk.
+fn dump(world: &World, host: usize) -> Dump {
+    // If a partition was deleted, damaged rows of it may remain, because nobody knows their keys. They are left out.
+    let rows: Vec<_> = world.with_disk(host, |disk| {
+        let is_wiped = |row: &Bytes| !disk.rows().contains_key(&[&row[..2], &[KIND_REPLICA]].concat()[..]);
+        let shows = |row: &Bytes| !disk.rotten().contains(row) || !is_wiped(row);
+        let shown = disk.rows().iter().filter(|(row, _)| shows(row));
+        shown.map(|(row, value)| (row.clone(), value.clone())).collect()
+    });
+    let mut dump = Dump::of_rows(node_id(host), rows);
+    dump.damaged = world.with_disk(host, |disk| disk.rotten().iter().filter_map(key_of_data).collect());
+    dump
+}
+
+/// The key of a row that holds home data.
+fn key_of_data(row: &Bytes) -> Option<Key> {
+    rows::partition_of_home_data(row).and_then(|_| Key::from_joined(rows::rest(row)).ok())
+}
+
+/// With audits at least this frequent, the harness also checks the hash trees at the end.
+const SHORT_AUDIT_MS: u64 = 10_000;
+/// The time within which a write in memory reaches a working disk.
+const WINDOW_MS: u64 = 500;
+/// The same time for a disk that is slow, busy, stalled or full, or whose host was frozen.
+const LONG_WINDOW_MS: u64 = 10_000;
+/// A wall clock counts as right if it is off by at most this much.
+pub(crate) const RIGHT_CLOCK_MS: u64 = 1_000;
+/// The time from the start of a run until all nodes are connected.
+const MEET_MS: u64 = 300;
+/// The time between two checks by the supervisor.
+const SUPERVISE_MS: u64 = 100;
+/// The time of the run at which the harness stops waiting for clients. Even the slowest client has finished by then.
+const PATIENCE_MS: u64 = 60_000;
+/// The time from the end of the faults until all nodes are connected and trust each other again. A host may notice a
+/// broken connection four seconds after its link was mended.
+const HEAL_MS: u64 = 6_000;
+/// The time within which the quiet cluster must converge. It suffices for the handoff of hints, exchanges and refills,
+/// and for one audit, which finds differences that have no dot.
+const CONVERGE_MS: u64 = AUDIT_MS + 120_000;
+/// A clock that is set back by more may hold up the removal of tombstones for longer than a run waits.
+const SET_BACK_MS: i64 = -(CONVERGE_MS as i64) / 2;
+/// Most clusters have converged by this time; later the harness checks less often.
+const SOON_MS: u64 = 30_000;
+/// The time between two checks after [`SOON_MS`].
+const LATE_LOOK_MS: u64 = 10_000;
+/// The time between two checks of whether the cluster has converged.
+const LOOK_MS: u64 = 1_000;
+/// The time within which a converged cluster answers a read.
+const READ_MS: u64 = 4_000;
+const READ_ATTEMPTS: usize = 4;
+/// The time from the last read until its repairs are durable and bucket settings have spread.
+const SETTLE_MS: u64 = 6_000;

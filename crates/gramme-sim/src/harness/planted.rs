@@ -1,0 +1,175 @@
+//! Proves that the simulator finds faults. It plants deliberate faults one at a time, and must find each within a
+//! number of seeds, the budget. When a budget was set, it was several times the number of seeds that were needed.
+//!
+//! A planted fault is on for the whole process, so only one can be tried at a time.
+
+use crate::harness::batch;
+use crate::harness::batch::{Kind, Outcome, Seeds};
+use crate::harness::run::Plan;
+use crate::scenarios::Scenario;
+use gramme_core::planted::{self, Bug};
+use std::sync::OnceLock;
+
+/// A fault, and the number of seeds within which the simulator must find it.
+#[derive(Clone, Copy, Debug)]
+pub struct Planted {
+    pub bug: Bug,
+    pub budget: u64,
+    /// The scenario that finds the fault; none for ordinary runs.
+    pub scenario: Option<&'static str>,
+}
+
+/// The result of the search for one fault.
+#[derive(Clone, Debug)]
+pub struct Hunt {
+    pub planted: Planted,
+    /// How many seeds were run until one failed, and the rule that the failed run broke.
+    pub found: Option<(u64, &'static str)>,
+}
+
+/// Every fault that simulated nodes can show, with its budget. The walk of [`crate::model`] finds the faults of the
+/// versioning rules that need a disk which silently loses rows (`PerKeyCounter`, `LowZero`, `NoTripwire`).
+///
+/// Some faults are not in this list, because random runs meet them too seldom to look for them with every change. The
+/// scripted stories of `gramme-node` find `RefilledByOne` and `RestoredTrusted`, where the next exchange brings what
+/// the refill missed, `SilenceIgnored`, and the faults of audits. The faults of closing need a message that arrives
+/// many seconds after its sender crashed: the walk and the scripted stories find those. The walk also finds the other
+/// faults of reclaim. The stories also find the faults of rounds for which a second rule nearly always covers.
+pub const ALL: &[Planted] = &[
+    of(Bug::AckBeforeSync, 1000),
+    of(Bug::ReplicaAckBeforeSync, 2000),
+    of(Bug::DuplicateCounted, 4000),
+    of(Bug::ReadOne, 600),
+    of(Bug::AnswerOfAnother, 200),
+    of(Bug::TakenOverBlindly, 200),
+    of(Bug::HomeOutlived, 200),
+    of(Bug::OverwriteOnMerge, 200),
+    of(Bug::PutDropsAll, 200),
+    of(Bug::BlindSupersedes, 200),
+    of(Bug::NoReadRepair, 600),
+    of(Bug::ErrorIsNotFound, 1000),
+    of(Bug::QuarantineAnswers, 1000),
+    of(Bug::HintAmongHomes, 200),
+    of(Bug::RetryForgotten, 200),
+    of(Bug::FrozenWrites, 200),
+    of(Bug::AnswerRecordClock, 200),
+    of(Bug::IncarnationReused, 200),
+    of(Bug::FullIsDone, 1000),
+    of(Bug::CommitErrorSwallowed, 1000),
+    of(Bug::MendAlone, 3000),
+    of(Bug::RepairStorm, 500),
+    of(Bug::SessionJoinedEarly, 1500),
+    within(Bug::HintReplacesHint, "D24", 200),
+    of(Bug::FallbackMintsFromClock, 500),
+    within(Bug::HintDroppedAfterOne, "riak-2C21", 500),
+    of(Bug::ExpiryByWall, 200),
+    of(Bug::TreeForgetsRemovals, 200),
+    of(Bug::ReclaimOnOwnBase, 1000),
+    of(Bug::ReadNotFilled, 3000),
+    within(Bug::WritesNewestOnly, "D14", 1000),
+    within(Bug::NewHomeTrusted, "lone-copy", 200),
+    within(Bug::ReadsSwitchEarly, "lone-copy", 200),
+    within(Bug::LeftDropped, "lone-left", 200),
+    within(Bug::NoFence, "late-writer", 1000),
+    within(Bug::LostHomeServed, "lost-returns", 200),
+    of(Bug::LaggingHomeExtends, 1000),
+    of(Bug::AdditionNameIgnored, 200),
+    of(Bug::StaleTagAccepted, 200),
+    of(Bug::PopIndexIgnored, 500),
+    of(Bug::WatcherNotWoken, 500),
+    within(Bug::ReadKeysUnlocked, "redis-healthy", 300),
+    within(Bug::UndeclaredUnlocked, "redis-healthy", 300),
+    within(Bug::GuessKept, "redis-healthy", 300),
+    within(Bug::RerunUnlocked, "redis-healthy", 300),
+    within(Bug::PublishFromDroppedRun, "redis-healthy", 300),
+    within(Bug::ErrorFromGuess, "redis-healthy", 300),
+    within(Bug::SharedForWriters, "redis-healthy", 300),
+    within(Bug::WatchedUnlocked, "redis-healthy", 300),
+    within(Bug::PipelineOutOfOrder, "redis-healthy", 300),
+    within(Bug::NoWound, "redis-healthy", 300),
+    within(Bug::WoundTakesLock, "redis-healthy", 300),
+    within(Bug::StrayGrantKept, "redis-healthy", 300),
+    within(Bug::SetAnywhere, "redis-strings", 300),
+    within(Bug::SetIgnoresLock, "redis-strings", 300),
+    within(Bug::GetAnywhere, "redis-strings", 300),
+    within(Bug::GetIgnoresLock, "redis-strings", 300),
+    within(Bug::CheckSkipped, "redis-handover", 600),
+    within(Bug::NoTakeOver, "redis-handover", 300),
+    within(Bug::ReadUnsynced, "redis-power", 300),
+    within(Bug::AckBeforeQuorum, "redis-power", 300),
+    within(Bug::RunsUnclaimed, "redis-kill", 300),
+    within(Bug::ResentAfterClaim, "redis-kill", 300),
+    within(Bug::LocksForEver, "redis-kill", 300),
+    within(Bug::NoRecovery, "redis-kill", 300),
+    within(Bug::RefusalOfAnother, "redis-echo", 300),
+    within(Bug::CommitNotFenced, "redis-split", 300),
+    within(Bug::SumStoredPlain, "redis-split", 300),
+    within(Bug::AdditionRepeated, "redis-split", 300),
+];
+
+const fn of(bug: Bug, budget: u64) -> Planted {
+    Planted { bug, budget, scenario: None }
+}
+
+/// Returns a fault that the scenario finds soon, but that ordinary runs find too seldom.
+const fn within(bug: Bug, scenario: &'static str, budget: u64) -> Planted {
+    Planted { bug, budget, scenario: Some(scenario) }
+}
+
+/// Plants the fault that `GRAMME_PLANT` names, for any of the simulator's commands.
+pub fn plant_what_is_asked_for() -> Result<(), String> {
+    let Ok(name) = std::env::var("GRAMME_PLANT") else { return Ok(()) };
+    let bug = planted::named(&name);
+    let bug =
+        bug.ok_or_else(|| format!("GRAMME_PLANT: there is no {name}: use one of {:?}", planted::ALL))?;
+    planted::plant(Some(bug));
+    Ok(())
+}
+
+/// Plants a fault, and runs seeds from `first` on until one fails.
+pub fn hunt(planted: Planted, first: u64, threads: usize) -> Hunt {
+    let seeds = Seeds { first, count: planted.budget, threads, until_failure: true };
+    let scenario = planted.scenario.and_then(Scenario::of);
+    let plan = |seed| scenario.map_or_else(|| Plan::of(seed), |scenario| scenario.plan(seed));
+    let also = scenario.map_or(batch::DRAWN.also, |scenario| scenario.also);
+    let kind = Kind { plan: &plan, also };
+    // Some faults only make an event frequent that the scenario allows at a low rate.
+    let too_frequent = OnceLock::new();
+    let count = |so_far: &Outcome| {
+        if let Some((event, _)) =
+            scenario.and_then(|scenario| scenario.too_frequent(planted.budget, &so_far.counts))
+        {
+            too_frequent.get_or_init(|| (so_far.runs, event));
+        }
+    };
+    let outcome =
+        planted::with(planted.bug, || batch::run_kind(kind, seeds, || too_frequent.get().is_some(), count));
+    let found = outcome.failed.first().map(|failed| (failed.seed - first + 1, failed.violations[0].rule));
+    Hunt { planted, found: found.or(too_frequent.get().copied()) }
+}
+
+/// Looks for the faults with these names, or for all of them if there are none, and prints a table. Returns `false` if one
+/// was not found.
+pub fn run_all(names: &[String], budget: Option<u64>, first: u64, threads: usize) -> bool {
+    let of = |name: &String| ALL.iter().find(|known| format!("{:?}", known.bug).eq_ignore_ascii_case(name));
+    if let Some(unknown) = names.iter().find(|name| of(name).is_none()) {
+        let known: Vec<String> = ALL.iter().map(|planted| format!("{:?}", planted.bug)).collect();
+        eprintln!("no fault {unknown} can be planted here: use some of {}", known.join(", "));
+        return false;
+    }
+    let named: Vec<Planted> = names.iter().filter_map(of).copied().collect();
+    let wanted = if named.is_empty() { ALL.to_vec() } else { named };
+    println!("{:<22} {:>7} {:>9}  broken rule", "planted fault", "budget", "found at");
+    let mut good = true;
+    for planted in wanted {
+        let planted = Planted { budget: budget.unwrap_or(planted.budget), ..planted };
+        let hunt = hunt(planted, first, threads);
+        good &= hunt.found.is_some();
+        let bug = format!("{:?}", planted.bug);
+        match hunt.found {
+            Some((at, rule)) => println!("{bug:<22} {:>7} {at:>9}  {rule}", planted.budget),
+            None => println!("{bug:<22} {:>7} {:>9}", planted.budget, "NOT FOUND"),
+        }
+    }
+    good
+}

@@ -1,0 +1,210 @@
+//! One run, from a plan to a verdict. [`crate::harness::course`] describes its phases.
+
+use crate::check;
+use crate::check::evidence::{Evidence, Violation};
+use crate::harness::course::{Course, Facts, RIGHT_CLOCK_MS};
+use crate::workload::nemesis;
+use crate::workload::nemesis::{Fault, Timed};
+use crate::workload::options::Knobs;
+use crate::workload::{self, Step};
+use crate::world::log::Trace;
+use crate::world::{Beginning, World};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Everything that decides a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plan {
+    /// The seed of all random streams but the scheduler's.
+    pub seed: u64,
+    /// The seed of the scheduler.
+    pub schedule: u64,
+    pub knobs: Knobs,
+    /// The faults, in order of time.
+    pub faults: Vec<Timed>,
+    pub clients: Vec<Vec<Step>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Verdict {
+    /// The broken rules; none for a good run.
+    pub violations: Vec<Violation>,
+    /// Why a run without violations proves too little, if that is so.
+    pub vacuous: Option<String>,
+    /// The hash of everything that happened.
+    pub digest: u64,
+    /// How often each event happened.
+    pub counts: BTreeMap<&'static str, u64>,
+    /// How many operations the clients began, and how many of them succeeded.
+    pub operations: (usize, usize),
+    /// How often tasks were polled.
+    pub polls: u64,
+    pub events: u64,
+    /// How long the cluster took to converge by itself, in milliseconds.
+    pub converged_ms: Option<u64>,
+    /// The lines of the log, if they were kept.
+    pub lines: Vec<String>,
+    /// The story of the clients' requests and answers, in order, if a log was asked for.
+    pub story: Vec<String>,
+}
+
+impl Plan {
+    pub fn of(seed: u64) -> Plan {
+        let knobs = Knobs::draw(seed);
+        let faults = nemesis::draw(seed, &knobs);
+        let clients = workload::draw(seed, &knobs);
+        Plan { seed, schedule: seed, knobs, faults, clients }
+    }
+
+    /// Whether at most one host ever had a wrong clock, and enough others can tell which one.
+    pub(crate) fn has_one_wrong_clock(&self) -> bool {
+        let wrong_at_first = |host: &usize| {
+            self.knobs.wall_offset_ms.get(*host).is_some_and(|ms| ms.unsigned_abs() > RIGHT_CLOCK_MS)
+        };
+        let mut wrong: BTreeSet<usize> = (0..self.knobs.machines()).filter(wrong_at_first).collect();
+        wrong.extend(self.faults.iter().filter_map(|timed| match timed.fault {
+            Fault::ClockJump { host, .. } | Fault::Pause { host } | Fault::Slew { host, .. } => Some(host),
+            _ => None,
+        }));
+        wrong.len() <= 1 && self.knobs.hosts > 2
+    }
+
+    /// Finds false alarms: a node believes that it has lost data although no disk has failed, or that a home has
+    /// silently lost data although no disk did.
+    fn false_alarms(&self, world: &World) -> Vec<Violation> {
+        let forgets = |timed: &Timed| {
+            matches!(
+                timed.fault,
+                Fault::SyncError { .. }
+                    | Fault::ReadOnly { .. }
+                    | Fault::Rot { .. }
+                    | Fault::SilentLoss { .. }
+                    | Fault::Lies { .. }
+                    | Fault::Wipe { .. }
+                    | Fault::Restore { .. }
+            )
+        };
+        let loses = |timed: &Timed| matches!(timed.fault, Fault::SilentLoss { .. } | Fault::Lies { .. });
+        let log = world.log.borrow();
+        let cried = |what: &str| log.counts().contains_key(what);
+        let mut found = Vec::new();
+        let mut say = |text: &str| found.push(Violation::new("false alarm", text.to_string()));
+        if cried("amnesia") && !self.faults.iter().any(forgets) {
+            say("a node noticed that it had forgotten something, and it had not");
+        }
+        // If several clocks are wrong, the cluster's time may jump back. A value is then alive again at one home, while
+        // another has removed it as expired.
+        let is_expiry = self.knobs.buries() && !self.has_one_wrong_clock();
+        if (cried("audit conflict") || cried("conflict")) && !self.faults.iter().any(loses) && !is_expiry {
+            say("a node noticed that a home had lost something in silence, and none had");
+        }
+        found
+    }
+
+    pub fn run(&self, trace: Trace) -> Verdict {
+        self.run_and(trace, |_, _| Vec::new())
+    }
+
+    /// Runs the plan, with the additional checker `also`.
+    pub fn run_and(&self, trace: Trace, also: impl Fn(&Evidence, &Facts) -> Vec<Violation>) -> Verdict {
+        let knobs = &self.knobs;
+        let is_told = trace != Trace::Off;
+        let world = World::new(Beginning {
+            seed: self.seed,
+            schedule: self.schedule,
+            hosts: knobs.machines(),
+            shards: knobs.shards,
+            net: knobs.net.clone(),
+            disk: knobs.disk.clone(),
+            trace,
+        });
+        let course = Course::new(world.clone(), self);
+        let ended = course.carry_out();
+        let mut violations: Vec<Violation> =
+            world.trouble().into_iter().map(|trouble| Violation::new(trouble.rule, trouble.text)).collect();
+        if let Some((evidence, facts)) = &ended
+            && violations.is_empty()
+        {
+            violations = check::all(evidence);
+            violations.extend(needless(facts).filter(|_| evidence.claims.drained));
+            violations.extend(facts.wrong_trees.iter().map(|text| Violation::new("trees", text.clone())));
+            violations.extend(also(evidence, facts));
+        }
+        violations.extend(self.false_alarms(&world));
+        let (polls, events) = (world.polls(), world.events());
+        let ring = if knobs.spares > 0 { POLLS_MAX } else { 0 };
+        let redis = knobs.redis.as_ref().map_or(0, |redis| redis.requests_max() * PER_REDIS_REQUEST_MAX);
+        let longer = (knobs.linger_ms + knobs.length_ms) / 1_000 * PER_SECOND_MAX + ring + redis;
+        let (polls_max, events_max) = (POLLS_MAX + longer, EVENTS_MAX + longer);
+        if polls > polls_max || events > events_max {
+            let text = format!(
+                "{polls} polls and {events} events: at most {polls_max} and {events_max} are allowed"
+            );
+            violations.push(Violation::new("effort", text));
+        }
+        let history = ended.as_ref().map(|(evidence, _)| &evidence.history);
+        let operations = history.map(|history| history.ratio()).unwrap_or_default();
+        let story = history.filter(|_| is_told).map(|history| history.story()).unwrap_or_default();
+        let converged_ms = ended.as_ref().and_then(|(_, facts)| facts.converged_ms);
+        if let Some(redis) = history.and_then(|history| history.redis.as_ref()) {
+            let torn = check::redis::with_faults(redis).torn;
+            world.log.borrow_mut().count_many(check::redis::TORN, torn as u64);
+        }
+        world.count_bites();
+        drop(course);
+        world.end();
+        let log = world.log.borrow();
+        Verdict {
+            vacuous: violations
+                .is_empty()
+                .then(|| vacuity(self, operations).or_else(|| harmless(self, log.counts())))
+                .flatten(),
+            violations,
+            digest: log.digest(),
+            counts: log.counts().clone(),
+            operations,
+            polls,
+            events,
+            converged_ms,
+            lines: log.kept().to_vec(),
+            story,
+        }
+    }
+}
+
+/// Returns a violation if a read of homes that agree caused a repair.
+fn needless(facts: &Facts) -> Option<Violation> {
+    let repairs = facts.needless_repairs;
+    let text = || format!("reads of keys on which all homes agreed caused {repairs} repairs");
+    (repairs > 0).then(|| Violation::new("quiet reads", text()))
+}
+
+/// Returns why a run proves too little, if too few operations succeeded. At least 60 % must succeed; or 35 % if the
+/// plan has more than [`HEAVY_FAULTS`] faults, or if N < 3, because a single home can then stop a strict operation.
+fn vacuity(plan: &Plan, (all, answered): (usize, usize)) -> Option<String> {
+    let is_heavy = plan.faults.len() > HEAVY_FAULTS || plan.knobs.n < 3;
+    let least = if is_heavy { 35 } else { 60 };
+    (answered * 100 < all * least)
+        .then(|| format!("only {answered} of {all} operations were answered as asked"))
+}
+
+/// Returns why a run proves too little, if its faults hardly took effect: at least half of the kinds of faults in its
+/// plan must have changed something.
+fn harmless(plan: &Plan, counts: &BTreeMap<&'static str, u64>) -> Option<String> {
+    let kinds: BTreeSet<&str> = plan.faults.iter().filter_map(|timed| timed.fault.kind()).collect();
+    let idle: Vec<&str> = kinds.iter().copied().filter(|kind| !counts.contains_key(kind)).collect();
+    (idle.len() * 2 > kinds.len() || kinds.is_empty() && plan.knobs.redis.is_none())
+        .then(|| format!("of {} kinds of faults these took no effect: {}", kinds.len(), idle.join(", ")))
+}
+
+/// The most polls that one run may need. That is five times what an ordinary run needs, because some clusters converge
+/// only with the next audit, after five minutes of quiet.
+pub const POLLS_MAX: u64 = 250_000;
+/// The most events that one run may need; see [`POLLS_MAX`].
+pub const EVENTS_MAX: u64 = 150_000;
+/// How many more polls and events are allowed for each second that the run is meant to last.
+pub const PER_SECOND_MAX: u64 = 1_000;
+/// How many more are allowed for each request of a Redis client.
+const PER_REDIS_REQUEST_MAX: u64 = 300;
+/// In plans with more faults than this, fewer operations must be answered.
+const HEAVY_FAULTS: usize = 12;

@@ -1,0 +1,157 @@
+//! Makes a failing plan small: removes faults, clients, steps and random latencies for as long as the same rule is
+//! still broken. Every part of a plan can be run as a plan.
+
+use crate::harness::run::Plan;
+use crate::workload::redis::RedisKnobs;
+use crate::world::log::Trace;
+
+#[derive(Clone, Debug)]
+pub struct Shrunk {
+    /// The smallest plan found.
+    pub plan: Plan,
+    /// The rule that this plan breaks.
+    pub rule: String,
+    /// How the plan breaks the rule.
+    pub text: String,
+    /// The number of runs that the search took.
+    pub runs: u64,
+}
+
+/// Returns the smallest part of a plan that breaks the same rule, as far as `budget` runs find one; `None` if the plan
+/// breaks no rule.
+pub fn shrink(plan: &Plan, budget: u64, progress: impl Fn(&Plan, u64)) -> Option<Shrunk> {
+    let (rule, text) = broken(plan)?;
+    let mut it = Shrinking { best: plan.clone(), rule, text, runs: 1, budget };
+    loop {
+        let before = size(&it.best);
+        it.calm_weather();
+        it.drop_faults();
+        progress(&it.best, it.runs);
+        it.drop_clients();
+        it.drop_steps();
+        it.drop_redis_requests();
+        progress(&it.best, it.runs);
+        if size(&it.best) == before || it.runs >= it.budget {
+            break;
+        }
+    }
+    Some(Shrunk { plan: it.best, rule: it.rule, text: it.text, runs: it.runs })
+}
+
+/// Returns the first rule that a plan breaks, and how.
+pub fn broken(plan: &Plan) -> Option<(String, String)> {
+    let verdict = crate::harness::batch::one(plan, Trace::Off);
+    verdict.violations.into_iter().next().map(|violation| (violation.rule.to_string(), violation.text))
+}
+
+struct Shrinking {
+    best: Plan,
+    rule: String,
+    text: String,
+    runs: u64,
+    budget: u64,
+}
+
+impl Shrinking {
+    /// Keeps a smaller plan if it breaks the same rule under one of two orders of polls.
+    fn attempt(&mut self, mut plan: Plan) -> bool {
+        for schedule in [self.best.schedule, self.best.schedule.wrapping_add(1)] {
+            if self.runs >= self.budget {
+                return false;
+            }
+            self.runs += 1;
+            plan.schedule = schedule;
+            if let Some((rule, text)) = broken(&plan)
+                && rule == self.rule
+            {
+                (self.best, self.text) = (plan, text);
+                return true;
+            }
+        }
+        false
+    }
+
+    fn drop_faults(&mut self) {
+        let mut chunk = self.best.faults.len().div_ceil(2).max(1);
+        loop {
+            let mut at = 0;
+            while at < self.best.faults.len() {
+                let mut plan = self.best.clone();
+                plan.faults.drain(at..(at + chunk).min(plan.faults.len()));
+                if !self.attempt(plan) {
+                    at += chunk;
+                }
+            }
+            if chunk == 1 {
+                return;
+            }
+            chunk /= 2;
+        }
+    }
+
+    fn drop_clients(&mut self) {
+        for at in 0..self.best.clients.len() {
+            if !self.best.clients[at].is_empty() {
+                let mut plan = self.best.clone();
+                plan.clients[at].clear();
+                self.attempt(plan);
+            }
+        }
+    }
+
+    fn drop_steps(&mut self) {
+        for client in 0..self.best.clients.len() {
+            let mut chunk = self.best.clients[client].len().div_ceil(2);
+            while chunk > 0 {
+                let mut at = 0;
+                while at < self.best.clients[client].len() {
+                    let mut plan = self.best.clone();
+                    let end = (at + chunk).min(plan.clients[client].len());
+                    plan.clients[client].drain(at..end);
+                    if !self.attempt(plan) {
+                        at += chunk;
+                    }
+                }
+                chunk /= 2;
+            }
+        }
+    }
+
+    fn drop_redis_requests(&mut self) {
+        let smaller: [fn(&mut RedisKnobs); 4] = [
+            |redis| redis.until_ms = redis.from_ms + (redis.until_ms - redis.from_ms).div_ceil(2),
+            |redis| redis.burst = redis.burst.div_ceil(2),
+            |redis| redis.clients = (redis.clients - 1).max(1),
+            |redis| redis.mixes.truncate(1),
+        ];
+        for reduce in smaller {
+            let mut plan = self.best.clone();
+            plan.knobs.redis.iter_mut().for_each(reduce);
+            if plan != self.best {
+                self.attempt(plan);
+            }
+        }
+    }
+
+    /// Removes stragglers, waiting reads and wrong clocks, if the failure does not need them.
+    fn calm_weather(&mut self) {
+        let calmer: [fn(&mut Plan); 4] = [
+            |plan| plan.knobs.net.straggler_permille = 0,
+            |plan| plan.knobs.disk.read_waits_permille = 0,
+            |plan| plan.knobs.wall_offset_ms.fill(0),
+            |plan| plan.knobs.drift_ppm.fill(0),
+        ];
+        for calm in calmer {
+            let mut plan = self.best.clone();
+            calm(&mut plan);
+            if plan != self.best {
+                self.attempt(plan);
+            }
+        }
+    }
+}
+
+fn size(plan: &Plan) -> usize {
+    let redis = plan.knobs.redis.as_ref().map_or(0, RedisKnobs::requests_max) as usize;
+    plan.faults.len() + plan.clients.iter().map(Vec::len).sum::<usize>() + redis
+}

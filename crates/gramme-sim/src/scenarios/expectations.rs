@@ -1,0 +1,118 @@
+//! What scenarios demand beyond the rules: how long clients wait, how many requests are answered, and how soon
+//! tombstones are removed. All times are simulated, and the same on every machine.
+
+use crate::check::evidence::{Evidence, Violation};
+use crate::harness::course::Facts;
+use gramme_core::{NodeId, Outcome};
+use std::ops::Range;
+
+/// One operation of a client: the client and the node, the time and duration in milliseconds, and whether the operation
+/// succeeded.
+struct Asked {
+    client: usize,
+    by: Option<NodeId>,
+    at_ms: u64,
+    took_ms: f64,
+    answered: bool,
+}
+
+fn asked(evidence: &Evidence) -> Vec<Asked> {
+    let of = |client, by, invoked: u64, returned: u64, answered| Asked {
+        client,
+        by,
+        at_ms: invoked / 1_000_000,
+        took_ms: returned.saturating_sub(invoked) as f64 / 1e6,
+        answered,
+    };
+    let history = &evidence.history;
+    let gets = history.gets.iter().map(|get| {
+        let coordinator = get.found.as_ref().and_then(|found| found.coordinator).map(|(node, ..)| node);
+        of(get.client, coordinator, get.invoked, get.returned, get.found.is_some())
+    });
+    let puts = history.puts.iter().map(|op| {
+        let answered = op.outcome == Outcome::Applied || op.was_unexpected();
+        let first = op.attempts.first().map(|attempt| attempt.node);
+        of(op.client, first, op.invoked, op.returned.unwrap_or(op.invoked), answered)
+    });
+    gets.chain(puts).collect()
+}
+
+fn p99_ms(asked: &[Asked], within: Range<u64>, but: NodeId) -> f64 {
+    let those = asked.iter().filter(|asked| within.contains(&asked.at_ms) && asked.by != Some(but));
+    let mut took: Vec<f64> = those.map(|asked| asked.took_ms).collect();
+    took.sort_by(f64::total_cmp);
+    let at = (took.len() * 99 / 100).min(took.len().saturating_sub(1));
+    took.get(at).copied().unwrap_or_default()
+}
+
+/// D8: the other nodes have fifteen seconds to notice the slow node. After that, clients may wait at most three times
+/// as long as before, at the 99th percentile. Requests that the slow node itself coordinates do not count, because
+/// they wait for its disk.
+pub fn slow_node(evidence: &Evidence, facts: &Facts, slow: NodeId, slow_ms: u64) -> Vec<Violation> {
+    let asked = asked(evidence);
+    let worked_ms = facts.worked_until / 1_000_000;
+    let healthy = p99_ms(&asked, 2_000..slow_ms, slow);
+    let then = p99_ms(&asked, slow_ms + 15_000..worked_ms, slow);
+    let mut found = Vec::new();
+    if then > 3.0 * healthy {
+        let text = format!("clients wait {then:.1} ms beside a slow disk, and {healthy:.1} ms without");
+        found.push(Violation::new("patience", text));
+    }
+    if !facts.counts.contains_key("peer degraded") && !facts.counts.contains_key("disk stalled") {
+        found.push(Violation::new("patience", "nobody noticed the slow disk".to_string()));
+    }
+    found
+}
+
+/// D23: from five seconds after an overload on, the clients that run all the time must get at least 95 % as many
+/// answers as before the overload, less three standard deviations. Without this allowance for chance, one sound run in
+/// fourteen would fail.
+pub fn goodput(evidence: &Evidence, overload_ms: Range<u64>) -> Vec<Violation> {
+    let asked = asked(evidence);
+    let answered = |within: Range<u64>| {
+        let those =
+            asked.iter().filter(|asked| asked.client < STEADY_CLIENTS && within.contains(&asked.at_ms));
+        those.filter(|asked| asked.answered).count() as f64
+    };
+    let began = overload_ms.end + RECOVERY_MS;
+    let lasts_ms = BEFORE_MS.end - BEFORE_MS.start;
+    let before = answered(BEFORE_MS);
+    let after = answered(began..began + lasts_ms);
+    if after >= 0.95 * before - 3.0 * before.sqrt() {
+        return Vec::new();
+    }
+    let (before, after) = (before / lasts_ms as f64, after / lasts_ms as f64);
+    let text = format!(
+        "{:.0} operations a second are answered after the overload, and {:.0} were before",
+        after * 1000.0,
+        before * 1000.0
+    );
+    vec![Violation::new("goodput", text)]
+}
+
+/// Checks that homes removed every tombstone within this many milliseconds after the faults and the clients' requests
+/// ended.
+pub fn tombstones_gone(facts: &Facts, within_ms: u64) -> Vec<Violation> {
+    let wrong = match facts.converged_ms {
+        Some(took) if took <= within_ms => return Vec::new(),
+        Some(took) => format!("it took {took} ms: at most {within_ms} are allowed"),
+        None => "they are still there".to_string(),
+    };
+    vec![Violation::new(
+        "tombstones",
+        format!("everything that was deleted has been seen by everyone: {wrong}"),
+    )]
+}
+
+/// Checks that tombstones were kept while a home was away.
+pub fn tombstones_stayed(facts: &Facts) -> Vec<Violation> {
+    let text = || "a node was away, and no tombstone was kept for it".to_string();
+    (facts.tombstones == 0).then(|| Violation::new("tombstones", text())).into_iter().collect()
+}
+
+/// The part of a run before the overload, with which the part after the overload is compared.
+pub const BEFORE_MS: Range<u64> = 1_000..6_000;
+/// The time from the end of an overload until clients must get as many answers as before.
+pub const RECOVERY_MS: u64 = 5_000;
+/// The number of clients that send requests during the whole run.
+pub const STEADY_CLIENTS: usize = 4;

@@ -1,0 +1,5 @@
+//! Measurements that repeat figures of the Dynamo paper, or serve a profiler.
+
+pub mod balance;
+pub mod cost;
+pub mod placement;

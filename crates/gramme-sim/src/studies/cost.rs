@@ -1,0 +1,137 @@
+//! Lets a healthy cluster of three nodes serve the same request again and again, so that a profiler can count the
+//! instructions of one request on all nodes together. `scripts/instructions.py` does that; it needs valgrind.
+
+use crate::harness::cluster::{Called, Cluster};
+use crate::workload::options::{HOUR_MS, Healer, Knobs};
+use crate::world::log::Trace;
+use crate::world::{Beginning, World};
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use gramme_core::bucket::{BucketSettings, Mode};
+use gramme_core::codec::{decode_record, encode_record};
+use gramme_core::hlc::Stamp;
+use gramme_core::limits::AUDIT_MS;
+use gramme_core::record::{Content, checksum};
+use gramme_core::{Context, Dot, Incarnation, Key, NodeId, Record, RequestId, Sibling};
+use gramme_node::request::{Call, Get, Request, Response};
+use gramme_wire::Put;
+use std::hint::black_box;
+use std::process::ExitCode;
+use std::rc::Rc;
+
+/// One kind of request, again and again, for a profiler.
+///
+/// Example: valgrind --tool=callgrind target/release/gramme-sim cost put --count 1000
+#[derive(Args, Clone, Copy, Debug)]
+pub struct CostArguments {
+    /// What to do.
+    kind: Kind,
+    /// How often.
+    #[arg(long, default_value_t = 1000)]
+    count: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    /// Overwrite a value: N=3, W=2.
+    Put,
+    /// Read a value: N=3, R=2.
+    Get,
+    /// Overwrite a record, encode it, and decode it and join it at another replica.
+    Record,
+}
+
+/// Runs the command.
+pub fn run_cli(arguments: &CostArguments) -> ExitCode {
+    match arguments.kind {
+        Kind::Record => change_record(arguments.count),
+        kind => serve(kind, arguments.count),
+    }
+    ExitCode::SUCCESS
+}
+
+/// Lets the first node of a cluster serve a request for each of a few keys in turn.
+fn serve(kind: Kind, count: u64) {
+    let mut knobs = Knobs::draw(0);
+    (knobs.hosts, knobs.n, knobs.shards, knobs.spares, knobs.partitions) = (3, 3, 1, 0, 16);
+    (knobs.begin_unproven, knobs.expiry_after_ms, knobs.cache_bytes) = (false, HOUR_MS, 1 << 20);
+    (knobs.wall_offset_ms, knobs.drift_ppm) = (vec![0; 3], vec![0; 3]);
+    (knobs.healer, knobs.audit_ms) = (Healer::Exchange, AUDIT_MS);
+    (knobs.disk.read_waits_permille, knobs.disk.is_log) = (0, false);
+    let world = World::new(Beginning {
+        seed: 0,
+        schedule: 0,
+        hosts: 3,
+        shards: 1,
+        net: knobs.net.clone(),
+        disk: knobs.disk.clone(),
+        trace: Trace::Off,
+    });
+    let cluster = Cluster::new(world.clone(), &knobs);
+    (0..3).for_each(|host| cluster.start(host));
+    world.run_until(SETTLED_NS);
+    let settings = BucketSettings { mode: Mode::Lww, ..BucketSettings::default_of(BUCKET) };
+    call(&world, &cluster, Request::SetBucket(BUCKET.to_string(), settings));
+    for at in 0..WARM {
+        ask(&world, &cluster, Kind::Put, at);
+    }
+    for at in 0..count {
+        ask(&world, &cluster, kind, WARM + at);
+    }
+    world.end();
+}
+
+fn ask(world: &Rc<World>, cluster: &Cluster, kind: Kind, at: u64) {
+    let key = Key::new(BUCKET, format!("key:{:012}", at % KEYS).as_bytes()).expect("a key");
+    let request = match kind {
+        Kind::Get => Request::Get(Get::new(key)),
+        Kind::Put | Kind::Record => {
+            let name = RequestId(u128::from(at) + 1);
+            Request::Put(Box::new(Put::new(key, Content::Value(value()), name)))
+        }
+    };
+    call(world, cluster, request);
+}
+
+fn call(world: &Rc<World>, cluster: &Cluster, request: Request) {
+    let cluster = cluster.clone();
+    let call = Call::new(1000, request);
+    let called = world.run_for(SETTLED_NS, async move { cluster.call(0, call, Box::new(|_, _| {})).await });
+    let failed =
+        !matches!(&called, Some(Called::Answered(response)) if !matches!(response, Response::Failed(_)));
+    assert!(!failed, "a healthy cluster serves every request: {called:?}");
+}
+
+fn change_record(count: u64) {
+    let incarnation = Incarnation(7);
+    let (mut here, mut there) = (Record::new(), Record::new());
+    for n in 1..=count + WARM {
+        let content = Content::Value(value());
+        let sibling = Sibling {
+            dot: Dot::new(incarnation, n),
+            checksum: checksum(&content),
+            content,
+            stamp: Stamp::from_ms(1_700_000_000_000 + n),
+            request: RequestId(u128::from(n)),
+            author: NodeId(1),
+            ttl_ms: 0,
+            content_type: Bytes::new(),
+            meta: Vec::new(),
+        };
+        here = here.put(&Context::of(&here, None), sibling);
+        let sent = decode_record(&encode_record(&here)).expect("what was just encoded decodes");
+        there = there.join(&sent);
+    }
+    black_box(there);
+}
+
+fn value() -> Bytes {
+    Bytes::from_static(&[b'v'; 100])
+}
+
+/// Like the buckets of Redis clients, it keeps the last write.
+const BUCKET: &str = "redis";
+const KEYS: u64 = 16;
+/// So many writes fill the lists of remembered requests first.
+const WARM: u64 = 40 * KEYS;
+const SETTLED_NS: u64 = 10_000_000_000;

@@ -1,0 +1,419 @@
+//! A simulated client. It sends the requests of its steps, one after the other, and keeps the contexts of the answers.
+//! If an attempt takes too long or fails, it tries one other node with the same request id. It writes everything into
+//! the history.
+
+use crate::check::history::Waited;
+use crate::check::history::{Attempt, DoneSeen, Found, GetOp, History, ListOp, PutOp};
+use crate::harness::cluster::{Called, Cluster, Heard};
+use crate::workload::options::Knobs;
+use crate::workload::{Action, Expected, LWW, Step, With};
+use crate::world::node_id;
+use crate::world::timer::Sleep;
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use gramme_core::bucket::Level;
+use gramme_core::record::Content;
+use gramme_core::{Clock, Context, Key, Outcome, RequestId, ring};
+use gramme_node::request::{Call, Get, Got, ListPage, Request, Response};
+use gramme_wire::{Done, Expect, Put};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+
+pub struct Client {
+    number: usize,
+    cluster: Cluster,
+    knobs: Knobs,
+    keys: Rc<Vec<Key>>,
+    history: Rc<RefCell<History>>,
+    held: BTreeMap<usize, Held>,
+    writes: u64,
+}
+
+/// What a client knows of a key from its last read or write.
+#[derive(Clone, Default)]
+struct Held {
+    context: Context,
+    /// The clock of everything that the client was really shown: the clock of its last read, plus the dots of its own
+    /// writes since then.
+    shown: Clock,
+    /// The writes that were live in the last answer.
+    live: Vec<RequestId>,
+    /// The key's tag, if the last answer was that of a read.
+    tag: Option<u64>,
+}
+
+/// The options of a write; by default it is a delete.
+#[derive(Clone, Copy, Default)]
+struct How {
+    /// The time to live of the value, 0 for ever; `None` for a delete.
+    ttl_ms: Option<u64>,
+    w: Option<Level>,
+    pw: u8,
+    expect: Expected,
+    /// Whether nodes may acknowledge the write before it is on disk.
+    buffered: bool,
+}
+
+/// The result of an attempt, as the client sees it.
+pub(crate) enum Attempted {
+    Answered(Response),
+    Unreachable,
+    /// The attempt timed out, or its connection broke.
+    Unknown,
+}
+
+impl Client {
+    /// Returns a client that has read and written nothing yet.
+    pub fn new(
+        number: usize,
+        cluster: Cluster,
+        knobs: &Knobs,
+        keys: Rc<Vec<Key>>,
+        history: Rc<RefCell<History>>,
+    ) -> Client {
+        Client { number, cluster, knobs: knobs.clone(), keys, history, held: BTreeMap::new(), writes: 0 }
+    }
+
+    /// Takes the steps, one after the other.
+    pub async fn run(mut self, steps: Vec<Step>) {
+        for step in steps {
+            Sleep::until(self.cluster.world().clone(), step.at_ms * 1_000_000).await;
+            match step.action {
+                Action::Get { r, pr } => {
+                    self.get(step.host, step.key, self.level(r, self.knobs.r), pr, None).await;
+                }
+                Action::SessionGet => {
+                    let min = self.held.get(&step.key).map(|held| held.context.clone());
+                    self.get(step.host, step.key, None, 0, min).await;
+                }
+                Action::Put { with, w, pw, ttl_ms, expect, buffered } => {
+                    let held = self.context(step, with).await;
+                    let w = self.level(w, self.knobs.w);
+                    let how = How { ttl_ms: Some(ttl_ms), w, pw, expect, buffered };
+                    self.put(step.host, step.key, held, how).await;
+                }
+                Action::Delete { with } => {
+                    let held = self.context(step, with).await;
+                    self.put(step.host, step.key, held, How::default()).await;
+                }
+                Action::List { keys_max, values } => self.list(step.host, step.key, keys_max, values).await,
+            }
+        }
+    }
+
+    async fn context(&mut self, step: Step, with: With) -> Option<Held> {
+        if with == With::Fresh {
+            self.get(step.host, step.key, self.level(0, self.knobs.r), 0, None).await?;
+        }
+        if with == With::Nothing { None } else { self.held.get(&step.key).cloned() }
+    }
+
+    /// Reads a key, and keeps the context of the answer.
+    pub async fn get(
+        &mut self,
+        host: usize,
+        key: usize,
+        r: Option<Level>,
+        pr: u8,
+        min: Option<Context>,
+    ) -> Option<Got> {
+        let invoked = self.now();
+        let of = self.keys[key].clone();
+        let get = Get { key: of.clone(), r, pr, min: min.clone(), explain: false };
+        let shard = ring::partition_of(&of, self.knobs.partitions).0 as usize % self.knobs.shards;
+        let lives = || (0..self.knobs.machines()).map(|host| self.cluster.world().boot_of(host));
+        let before: Vec<Option<u32>> = lives().collect();
+        let (answered, found) = match self.call_one(host, Request::Get(get)).await {
+            Some((host, Response::Got(got))) => (Some(host), Some(*got)),
+            _ => (None, None),
+        };
+        let life = answered.and_then(|host| before[host].filter(|_| lives().nth(host) == Some(before[host])));
+        let coordinator = answered.zip(life).map(|(host, life)| (node_id(host), life, shard));
+        let before = if let Some(got) = &found {
+            let live = got.record.siblings().iter().map(|s| s.request).collect();
+            let tag = Some(got.record.tag());
+            let held = Held { context: got.context.clone(), shown: got.record.clock.clone(), live, tag };
+            self.held.insert(key, held)
+        } else {
+            self.held.get(&key).cloned()
+        };
+        self.history.borrow_mut().gets.push(GetOp {
+            client: self.number,
+            key: of,
+            held: before.filter(|_| min.is_some()).unwrap_or_default().live,
+            min: min.map(|min| min.clock),
+            invoked,
+            returned: self.now(),
+            found: found.as_ref().map(|got| Found {
+                record: got.record.clone(),
+                context: got.context.clock.clone(),
+                acks: got.acks,
+                now_ms: got.now_ms,
+                coordinator,
+            }),
+        });
+        found
+    }
+
+    async fn put(&mut self, host: usize, key: usize, held: Option<Held>, how: How) {
+        let How { ttl_ms, w, pw, expect, buffered } = how;
+        self.writes += 1;
+        let content = match ttl_ms {
+            Some(_) => Content::Value(self.value()),
+            None => Content::Tombstone,
+        };
+        let request = RequestId(((self.number as u128 + 1) << 64) | u128::from(self.writes));
+        let put = Put {
+            ttl_ms: ttl_ms.filter(|&ttl| ttl > 0),
+            context: held.as_ref().map(|held| held.context.clone()),
+            w,
+            pw,
+            buffered: buffered.then_some(true),
+            expect: match expect {
+                Expected::Anything => None,
+                Expected::Absent => Some(Expect::Absent),
+                Expected::Present => Some(Expect::Present),
+                Expected::Tag => {
+                    Some(Expect::Tag(held.as_ref().and_then(|held| held.tag).unwrap_or(UNUSED_TAG)))
+                }
+            },
+            ..Put::new(self.keys[key].clone(), content, request)
+        };
+        let at = self.begin(&put, held.as_ref());
+        let done = self.attempts(host, put, at).await;
+        let returned = self.now();
+        if how.expect != Expected::Anything {
+            let refused = self.history.borrow().puts[at].was_unexpected();
+            let what = match (&done, refused) {
+                (Some(_), _) if expect == Expected::Tag => "tag matched",
+                (None, true) if expect == Expected::Tag => "tag differed",
+                (Some(_), _) => "condition held",
+                (None, true) => "condition refused",
+                (None, false) => "condition unknown",
+            };
+            self.cluster.world().log.borrow_mut().count(what);
+        }
+        // If a retry finds its first attempt overwritten, the answer names no version to continue from, and the client
+        // must read again.
+        if done.as_ref().is_some_and(|done| done.dot.n == 0) {
+            self.held.remove(&key);
+        } else if let Some(done) = &done {
+            let mut shown = held.unwrap_or_default().shown;
+            // Such a write may also have replaced siblings that its client had not seen. The answer's context says
+            // which.
+            if self.history.borrow().puts[at].supersedes {
+                shown.join(&done.context.clock);
+            }
+            shown.add_dot(done.dot);
+            self.held
+                .insert(key, Held { context: done.context.clone(), shown, live: vec![request], tag: None });
+        }
+        self.history.borrow_mut().puts[at].returned = Some(returned);
+    }
+
+    fn begin(&self, put: &Put, held: Option<&Held>) -> usize {
+        let lww = put.key.bucket() == LWW;
+        let mut history = self.history.borrow_mut();
+        history.puts.push(PutOp {
+            client: self.number,
+            request: put.request,
+            key: put.key.clone(),
+            content: put.op.content(),
+            expect: put.expect,
+            sent: put.context.as_ref().map(|context| context.clock.clone()),
+            shown: held.map(|held| held.shown.clone()).unwrap_or_default(),
+            // Without a context, a write to an `lww` bucket, a delete or a conditional write replaces what its
+            // coordinator finds.
+            supersedes: held.is_none() && (lww || put.op.is_delete() || put.expect.is_some()),
+            ttl_ms: put.ttl_ms.unwrap_or_default(),
+            invoked: self.now(),
+            returned: None,
+            outcome: Outcome::NotApplied,
+            done: None,
+            attempts: Vec::new(),
+        });
+        history.puts.len() - 1
+    }
+
+    /// Sends a write to one node. If the attempt times out, loses its connection, or fails for a reason that may not
+    /// hold at another node, sends the write to one more node.
+    async fn attempts(&self, host: usize, mut put: Put, at: usize) -> Option<Box<Done>> {
+        for nth in 0..ATTEMPTS_MAX {
+            let host = (host + nth) % self.knobs.machines();
+            let number = self.attempt_begins(at, host);
+            let history = self.history.clone();
+            let world = self.cluster.world().clone();
+            let heard = Box::new(move |waited: Waited, response: &Response| {
+                let mut history = history.borrow_mut();
+                let attempt = &mut history.puts[at].attempts[number];
+                (attempt.waited, attempt.ended) = (waited, Some(world.now()));
+                if let Response::Done(done) = response {
+                    attempt.dot = Some(done.dot);
+                }
+                (attempt.outcome, attempt.reason) = match response {
+                    Response::Done(_) => (Some(Outcome::Applied), None),
+                    Response::Failed(failure) => (Some(failure.outcome), Some(failure.reason.clone())),
+                    _ => (None, None),
+                };
+            });
+            match self.attempt(host, Request::Put(Box::new(put.clone())), heard).await {
+                Attempted::Answered(Response::Done(done)) => {
+                    let seen = DoneSeen {
+                        dot: done.dot,
+                        clock: done.context.clock.clone(),
+                        acks: done.acks,
+                        buffered: done.buffered,
+                    };
+                    let mut history = self.history.borrow_mut();
+                    (history.puts[at].outcome, history.puts[at].done) = (Outcome::Applied, Some(seen));
+                    return Some(done);
+                }
+                Attempted::Answered(Response::Failed(failure)) => {
+                    self.learn(at, failure.outcome);
+                    if !failure.reason.retryable() {
+                        return None;
+                    }
+                }
+                Attempted::Answered(_) | Attempted::Unknown => self.learn(at, Outcome::MaybeApplied),
+                Attempted::Unreachable => {
+                    let ended = Some(self.now());
+                    let attempt = &mut self.history.borrow_mut().puts[at].attempts[number];
+                    (attempt.outcome, attempt.ended) = (Some(Outcome::NotApplied), ended);
+                }
+            }
+            put.retry = self.history.borrow().puts[at].outcome == Outcome::MaybeApplied;
+        }
+        None
+    }
+
+    fn attempt_begins(&self, at: usize, host: usize) -> usize {
+        let mut history = self.history.borrow_mut();
+        let attempts = &mut history.puts[at].attempts;
+        attempts.push(Attempt {
+            node: node_id(host),
+            waited: Waited::default(),
+            dot: None,
+            outcome: None,
+            reason: None,
+            ended: None,
+        });
+        attempts.len() - 1
+    }
+
+    fn learn(&self, at: usize, outcome: Outcome) {
+        let mut history = self.history.borrow_mut();
+        let op = &mut history.puts[at];
+        op.outcome = op.outcome.max(outcome);
+    }
+
+    async fn list(&self, host: usize, key: usize, keys_max: u32, values: bool) {
+        let key = &self.keys[key];
+        let mut after = None;
+        for _ in 0..PAGES_MAX {
+            let page = ListPage {
+                partition: ring::partition_of(key, self.knobs.partitions),
+                bucket: key.bucket().to_string(),
+                prefix: Bytes::from_static(b"key-"),
+                after: after.clone(),
+                keys_max,
+                values,
+                r: self.level(0, self.knobs.r),
+            };
+            let listed = match self.call(host, Request::List(page)).await {
+                Some(Response::Listed(listed)) => Some(listed),
+                _ => None,
+            };
+            let next = listed.as_ref().and_then(|listed| listed.next_after.clone());
+            self.history.borrow_mut().lists.push(ListOp {
+                bucket: key.bucket().to_string(),
+                after: after.take(),
+                entries: listed.map(|listed| listed.entries),
+                values,
+                returned: self.now(),
+            });
+            match next {
+                Some(next) => after = Some(next),
+                None => return,
+            }
+        }
+    }
+
+    /// Sends a read to one node, and to one more if the first attempt fails.
+    async fn call(&self, host: usize, request: Request) -> Option<Response> {
+        self.call_one(host, request).await.map(|(_, response)| response)
+    }
+
+    /// Like `call`, and also returns the host that answered.
+    async fn call_one(&self, host: usize, request: Request) -> Option<(usize, Response)> {
+        for nth in 0..ATTEMPTS_MAX {
+            let host = (host + nth) % self.knobs.machines();
+            match self.attempt(host, request.clone(), Box::new(|_, _| {})).await {
+                Attempted::Answered(Response::Failed(failure)) if failure.reason.retryable() => {}
+                Attempted::Answered(response) => return Some((host, response)),
+                Attempted::Unreachable | Attempted::Unknown => {}
+            }
+        }
+        None
+    }
+
+    async fn attempt(&self, host: usize, request: Request, heard: Heard) -> Attempted {
+        attempt(&self.cluster, &self.knobs, host, request, heard).await
+    }
+
+    /// Returns a value that nobody else writes, with a varying length.
+    fn value(&self) -> Bytes {
+        let mut value = format!("v{}-{}", self.number, self.writes).into_bytes();
+        value.resize(value.len() + (self.writes as usize * 37) % 150, b'.');
+        value.into()
+    }
+
+    fn level(&self, own: u8, of_run: u8) -> Option<Level> {
+        level(own).or(level(of_run))
+    }
+
+    fn now(&self) -> u64 {
+        self.cluster.world().now()
+    }
+}
+
+/// Sends a request to one node, and waits as long as the clients of the run do.
+pub(crate) async fn attempt(
+    cluster: &Cluster,
+    knobs: &Knobs,
+    host: usize,
+    request: Request,
+    heard: Heard,
+) -> Attempted {
+    let called = pin!(cluster.call(host, Call::new(knobs.request_ms, request), heard));
+    let patience = pin!(Sleep::span(cluster.world().clone(), knobs.attempt_ms * 1_000_000));
+    match select(called, patience).await {
+        Either::Left((Called::Answered(response), _)) => Attempted::Answered(response),
+        Either::Left((Called::Unreachable, _)) => Attempted::Unreachable,
+        Either::Left((Called::Broken, _)) | Either::Right(_) => Attempted::Unknown,
+    }
+}
+
+/// Like [`attempt`], for a client that needs only the response, if there is one.
+pub(crate) async fn response_to(
+    cluster: &Cluster,
+    knobs: &Knobs,
+    host: usize,
+    request: Request,
+) -> Option<Response> {
+    match attempt(cluster, knobs, host, request, Box::new(|_, _| {})).await {
+        Attempted::Answered(response) => Some(response),
+        Attempted::Unreachable | Attempted::Unknown => None,
+    }
+}
+
+/// Returns the level of a run's options, in which 0 means that the bucket decides.
+pub(crate) fn level(count: u8) -> Option<Level> {
+    Some(count).filter(|&count| count > 0).map(Level::Count)
+}
+
+/// A tag that no key ever has.
+pub(crate) const UNUSED_TAG: u64 = 1;
+const ATTEMPTS_MAX: usize = 2;
+const PAGES_MAX: usize = 20;

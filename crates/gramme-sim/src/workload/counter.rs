@@ -1,0 +1,117 @@
+//! Clients that add to one counter at any node, and change its time to live as the Redis door does for EXPIRE and PERSIST. Each
+//! addition is another power of 4, so that the sum shows how often it counts. In some runs half of the additions are named, and
+//! sent twice.
+
+use crate::check::history::{Addition, History};
+use crate::harness::cluster::Cluster;
+use crate::workload::LWW;
+use crate::workload::client::{level, response_to};
+use crate::workload::options::Knobs;
+use crate::world::rng::Rng;
+use crate::world::timer::Sleep;
+use gramme_core::record::Content;
+use gramme_core::{Key, Outcome, RequestId};
+use gramme_node::request::{Get, Request, Response};
+use gramme_wire::{Op, Put};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+pub struct CounterClient {
+    cluster: Cluster,
+    knobs: Knobs,
+    history: Rc<RefCell<History>>,
+    rng: Rng,
+    last_request: u128,
+}
+
+/// The key of the counter.
+pub fn counter_key() -> Key {
+    Key::new(LWW, b"counter").expect("a sound key")
+}
+
+impl CounterClient {
+    pub fn new(
+        number: usize,
+        seed: u64,
+        cluster: Cluster,
+        knobs: &Knobs,
+        history: Rc<RefCell<History>>,
+    ) -> CounterClient {
+        let (rng, last_request) =
+            (Rng::stream(seed, "counter", number as u64), (FIRST_CLIENT + number as u128) << 64);
+        CounterClient { cluster, knobs: knobs.clone(), history, rng, last_request }
+    }
+
+    /// Changes the counter until the workload ends.
+    pub async fn run(mut self) {
+        loop {
+            // The additions last until about the end.
+            let think_ns = self.rng.below(self.knobs.length_ms / ADDITIONS_MAX as u64) * 1_000_000;
+            Sleep::span(self.cluster.world().clone(), think_ns).await;
+            if self.cluster.world().now() > self.knobs.length_ms * 1_000_000 {
+                return;
+            }
+            if self.rng.chance(250) { self.add().await } else { self.persist().await }
+        }
+    }
+
+    async fn add(&mut self) {
+        let at = self.history.borrow().additions.len();
+        if at == ADDITIONS_MAX {
+            return;
+        }
+        let (by, invoked) = (1 << (2 * at), self.cluster.world().now());
+        let named = self.knobs.counter_named && self.rng.chance(500);
+        let attempts = if named { 2 } else { 1 };
+        self.history.borrow_mut().additions.push(Addition {
+            by,
+            outcome: Outcome::MaybeApplied,
+            attempts,
+            invoked,
+        });
+        let mut put = self.put(Op::Add { by, named, sets_ttl: false, expected_sum: None });
+        let mut outcome = Outcome::NotApplied;
+        // The second attempt also follows a success, as if the reply had been lost.
+        for _ in 0..attempts {
+            let result = match self.send(Request::Put(Box::new(put.clone()))).await {
+                Some(Response::Done(_)) => Outcome::Applied,
+                Some(Response::Failed(failure)) => failure.outcome,
+                _ => Outcome::MaybeApplied,
+            };
+            if (outcome, result) == (Outcome::Applied, Outcome::Applied) {
+                self.cluster.world().log.borrow_mut().count("addition repeated");
+            }
+            outcome = outcome.max(result);
+            put.retry = outcome != Outcome::NotApplied;
+        }
+        self.history.borrow_mut().additions[at].outcome = outcome;
+    }
+
+    /// Reads the counter at one node, and writes it without a time to live at another one, which may lag.
+    async fn persist(&mut self) {
+        let get = Get { r: level(self.knobs.r), ..Get::new(counter_key()) };
+        let Some(Response::Got(mut got)) = self.send(Request::Get(get)).await else { return };
+        got.record.show(got.now_ms);
+        let Some(last) = got.record.last_written() else { return };
+        let op = match &last.content {
+            Content::Value(value) => Op::SetTtl { stamp: last.stamp, value: value.clone() },
+            Content::Tombstone | Content::Elements(_) => Op::Expire { stamp: last.stamp },
+        };
+        let put = Put { context: Some(got.context), ttl_ms: Some(0), ..self.put(op) };
+        self.send(Request::Put(Box::new(put))).await;
+    }
+
+    fn put(&mut self, op: Op) -> Put {
+        self.last_request += 1;
+        Put { w: level(self.knobs.w), ..Put::with_op(counter_key(), op, RequestId(self.last_request)) }
+    }
+
+    async fn send(&mut self, request: Request) -> Option<Response> {
+        response_to(&self.cluster, &self.knobs, self.rng.index(self.knobs.machines()), request).await
+    }
+}
+
+/// The most powers of 4 that a number has room for.
+const ADDITIONS_MAX: usize = 31;
+/// The first client number in the request ids of these clients, above those of all others.
+const FIRST_CLIENT: u128 = 1 << 33;

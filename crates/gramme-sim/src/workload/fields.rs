@@ -1,0 +1,201 @@
+//! Clients that change the fields of one hash, which grows large. Every client uses fields of its own: it writes some, removes
+//! some that it has been shown, and adds to a number. Each addition to a number is another power of 4, so that the sum shows how
+//! often it counts. In some runs the hash is a collection of another kind, and in some the clients also delete it.
+
+use crate::check::history::{FieldsOp, History};
+use crate::harness::cluster::Cluster;
+use crate::workload::LWW;
+use crate::workload::client::{level, response_to};
+use crate::workload::options::Knobs;
+use crate::world::rng::Rng;
+use crate::world::timer::Sleep;
+use bytes::Bytes;
+use gramme_core::collection::{Edit, Edits, Expected, Kind, To, shown};
+use gramme_core::limits::FALLBACK_AFTER_MS_MIN;
+use gramme_core::{Context, Key, Outcome, RequestId};
+use gramme_node::request::{Get, Request, Response};
+use gramme_wire::{Expect, Op, Put};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+pub struct FieldsClient {
+    number: usize,
+    cluster: Cluster,
+    knobs: Knobs,
+    history: Rc<RefCell<History>>,
+    rng: Rng,
+    writes: u32,
+    sums: u32,
+}
+
+/// What a change says of the state that its client has read.
+enum Over {
+    Anything,
+    Seen(Context),
+    /// The same, and it deletes the whole.
+    All(Context),
+    /// Its elements must still be the same.
+    Same(Expected),
+}
+
+/// The hash that these clients change.
+pub fn hash() -> Key {
+    Key::new(LWW, b"hash").expect("a sound key")
+}
+
+/// The field of a client that counts.
+pub fn sum_of(client: usize) -> Bytes {
+    format!("sum {client}").into()
+}
+
+impl FieldsClient {
+    pub fn new(
+        number: usize,
+        seed: u64,
+        cluster: Cluster,
+        knobs: &Knobs,
+        history: Rc<RefCell<History>>,
+    ) -> FieldsClient {
+        let rng = Rng::stream(seed, "fields", number as u64);
+        FieldsClient { number, cluster, knobs: knobs.clone(), history, rng, writes: 0, sums: 0 }
+    }
+
+    /// Changes the hash until the workload ends.
+    pub async fn run(mut self) {
+        loop {
+            let think_ns = self.rng.spread(2 * self.knobs.think_ms) * 1_000_000;
+            Sleep::span(self.cluster.world().clone(), think_ns).await;
+            if self.cluster.world().now() > self.knobs.length_ms * 1_000_000 {
+                return;
+            }
+            let host = self.rng.index(self.knobs.machines());
+            match self.rng.below(10) {
+                0..=6 => self.set(host).await,
+                7 => self.remove(host).await,
+                _ if matches!(self.kind(), Kind::Set | Kind::List) => self.remove(host).await,
+                _ => self.add(host).await,
+            }
+        }
+    }
+
+    fn kind(&self) -> Kind {
+        Kind::ALL[self.knobs.fields_kind % 4]
+    }
+
+    async fn set(&mut self, host: usize) {
+        let (number, first) = (self.number, self.writes * FIELDS);
+        let text = |n: u32| match self.kind() {
+            Kind::Set => Bytes::new(),
+            Kind::Sorted => format!("{n:0>60}").into(),
+            _ => format!("{n:.>60}").into(),
+        };
+        // Some names are too long for the key of a row.
+        let name = |n: u32| format!("{number}-{n}{}", ".".repeat(if n % 100 == 99 { 600 } else { 0 }));
+        let edit = |n| Edit { name: name(n).into(), to: To::Value(text(n)) };
+        let list = (first..first + FIELDS).map(edit).collect();
+        self.change(host, list, Over::Anything).await;
+    }
+
+    /// Reads the hash, and removes one field that it has, or sometimes all.
+    async fn remove(&mut self, host: usize) {
+        let get = Get { r: level(self.knobs.r), ..Get::new(hash()) };
+        let Some(Response::Got(got)) = self.attempt(host, Request::Get(get)).await else { return };
+        let Some(fields) = shown(&got.record, 0) else { return };
+        let gone = |name: &Bytes| Edit { name: name.clone(), to: To::Gone };
+        let way = if self.knobs.fields_cleared { self.rng.below(8) } else { 7 };
+        if way == 0 {
+            let set = fields.names().filter(|name| !name.starts_with(b"sum"));
+            return self.change(host, set.map(gone).collect(), Over::All(got.context)).await;
+        }
+        let own = format!("{}-", self.number);
+        let names: Vec<&Bytes> = fields.names().filter(|name| name.starts_with(own.as_bytes())).collect();
+        if !names.is_empty() {
+            let edits = Edits {
+                kind: self.kind(),
+                clears: false,
+                list: vec![gone(names[self.rng.index(names.len())])],
+            };
+            let over = if way < 4 {
+                Over::Same(Expected::of(Some(&fields), &edits, None))
+            } else {
+                Over::Seen(got.context)
+            };
+            self.change(host, edits.list, over).await;
+        }
+    }
+
+    async fn add(&mut self, host: usize) {
+        if self.sums < SUMS_MAX {
+            self.sums += 1;
+            let to = To::Sum(1 << (2 * (self.sums - 1)));
+            self.change(host, vec![Edit { name: sum_of(self.number), to }], Over::Anything).await;
+        }
+    }
+
+    /// Sends a change, and once more to another node if the first may not have made it. Nobody can repeat an addition.
+    async fn change(&mut self, host: usize, list: Vec<Edit>, over: Over) {
+        self.writes += 1;
+        let request = RequestId(((FIRST + self.number as u128) << 64) | u128::from(self.writes));
+        let attempts = if list.iter().any(|edit| matches!(edit.to, To::Sum(_))) { 1 } else { 2 };
+        let (clears, w) = (matches!(over, Over::All(_)), level(self.knobs.w));
+        let op = match clears {
+            true => Op::Delete { collection: Some(self.kind()) },
+            false => Op::edit(Edits { kind: self.kind(), clears: false, list: list.clone() }),
+        };
+        let mut put = Put { w, ..Put::with_op(hash(), op, request) };
+        match over {
+            Over::Anything => {}
+            Over::Seen(context) | Over::All(context) => put.context = Some(context),
+            Over::Same(expected) => put.expect = Some(Expect::Elements(expected)),
+        }
+        let invoked = self.cluster.world().now();
+        let op = FieldsOp {
+            client: self.number,
+            request,
+            list,
+            clears_until: clears.then_some(u64::MAX),
+            outcome: Outcome::NotApplied,
+            is_single: true,
+            invoked,
+            returned: invoked,
+        };
+        let at = self.history.borrow().fields.len();
+        self.history.borrow_mut().fields.push(op);
+        for nth in 0..attempts {
+            let (host, began) = ((host + nth) % self.knobs.machines(), self.cluster.world().now());
+            let outcome = match self.attempt(host, Request::Put(Box::new(put.clone()))).await {
+                Some(Response::Done(_)) => Outcome::Applied,
+                Some(Response::Failed(failure)) => failure.outcome,
+                _ => Outcome::MaybeApplied,
+            };
+            let op = &mut self.history.borrow_mut().fields[at];
+            op.returned = self.cluster.world().now();
+            op.is_single &= nth == 0 && op.returned - began < SILENCE_NS;
+            let late = if op.is_single && outcome == Outcome::Applied {
+                0
+            } else {
+                2 * self.knobs.request_ms * 1_000_000
+            };
+            op.clears_until = clears.then_some(op.returned + late);
+            let known = &mut op.outcome;
+            *known = if outcome == Outcome::Applied { outcome } else { outcome.max(*known) };
+            put.retry = *known == Outcome::MaybeApplied;
+            if outcome == Outcome::Applied {
+                return;
+            }
+        }
+    }
+
+    async fn attempt(&self, host: usize, request: Request) -> Option<Response> {
+        response_to(&self.cluster, &self.knobs, host, request).await
+    }
+}
+
+/// A node never gives up a home sooner than this.
+pub(crate) const SILENCE_NS: u64 = FALLBACK_AFTER_MS_MIN * 1_000_000;
+/// How many fields a client writes at once. A dozen of such writes make the collection large.
+const FIELDS: u32 = 8;
+/// The most powers of 4 that a number has room for.
+const SUMS_MAX: u32 = 31;
+/// The first number in the requests of these clients, above those of all others.
+const FIRST: u128 = 1 << 32;

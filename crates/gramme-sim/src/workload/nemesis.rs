@@ -1,0 +1,445 @@
+//! The faults of a run, and when each happens: a list, made before the run, that can be printed, kept and shortened.
+//!
+//! A list from which faults were removed can be run as well: if the fault that ends another is missing, the harness
+//! ends it after the work. [`draw`] limits the faults so that the cluster can recover: it empties at most one
+//! directory, only the disk of that one host loses or damages rows, and outages are short, with pauses between them.
+
+use crate::workload::admin;
+use crate::workload::admin::Order;
+use crate::workload::options::{Class, Knobs};
+use crate::world::rng::Rng;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timed {
+    /// When the fault happens, in simulated milliseconds.
+    pub at_ms: u64,
+    pub fault: Fault,
+}
+
+/// A fault that happens to the cluster, or the end of one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fault {
+    /// The process of a host is killed.
+    Crash { host: usize },
+    /// The last frames from a process that is about to be killed never leave its buffers.
+    LoseUnsent { from: usize, to: usize },
+    /// A host loses power: its unsynced batches may be lost, and its peers notice only that it is silent.
+    PowerOff {
+        /// The host that loses power.
+        host: usize,
+    },
+    /// The process of a host is asked to end: it finishes its requests, and is started again.
+    Drain { host: usize },
+    /// A host that is down starts.
+    Start { host: usize },
+    /// The whole cluster loses power at one instant.
+    PowerLoss,
+    /// The process of a host is killed, and its data directory is emptied.
+    Wipe { host: usize },
+    /// The harness copies what is durable in a host's data directory.
+    Copy { host: usize },
+    /// The process of a host is killed, and its data directory is replaced by the last copy of it, if there is one.
+    Restore { host: usize },
+    /// The network delivers no frame from one host to another.
+    Cut { from: usize, to: usize },
+    /// The network delivers frames from one host to another again.
+    Mend { from: usize, to: usize },
+    /// The network loses some frames.
+    Loss {
+        /// How many frames of a thousand it loses.
+        permille: u32,
+    },
+    /// The network delivers some frames twice.
+    Duplicate {
+        /// How many frames of a thousand arrive twice.
+        permille: u32,
+    },
+    /// The network holds some frames back.
+    Hold {
+        /// How many frames of a thousand it holds back.
+        permille: u32,
+        /// The longest time for which it holds a frame back, in milliseconds.
+        up_to_ms: u64,
+    },
+    /// Some sends fail because the sender's queue is full.
+    Refuse {
+        /// How many sends of a thousand fail.
+        permille: u32,
+    },
+    /// Every frame takes longer.
+    Slower {
+        /// How many times the usual latency is added; 0 is ordinary.
+        by: u32,
+    },
+    /// The network of one host is slow.
+    SlowNode {
+        host: usize,
+        /// How many times as long as usual its frames take; 1 is ordinary.
+        factor: u32,
+    },
+    SlowDisk {
+        host: usize,
+        /// How many times as long as usual its reads and syncs take; 1 is ordinary.
+        factor: u32,
+    },
+    /// The next sync of a disk fails.
+    SyncError { host: usize },
+    /// A disk is full, or has space again.
+    Full { host: usize, full: bool },
+    /// A disk refuses some commits for the moment, because it is busy.
+    Busy {
+        host: usize,
+        /// How many commits of a thousand it refuses.
+        permille: u32,
+    },
+    /// Some reads of a disk fail.
+    ReadErrors {
+        host: usize,
+        /// How many reads of a thousand fail.
+        permille: u32,
+    },
+    /// The process of a host stops running, but does not end.
+    Freeze { host: usize },
+    /// A frozen or paused process runs again.
+    Thaw { host: usize },
+    /// A virtual machine is paused: its process stops running, and its clocks stand still.
+    Pause {
+        /// The host that is the virtual machine.
+        host: usize,
+    },
+    /// A time service begins or ends to correct the clocks of a host slowly.
+    Slew {
+        host: usize,
+        /// How much faster than usual the clocks run, in millionths; 0 ends the correction.
+        ppm: i64,
+    },
+    /// The wall clock of a host jumps.
+    ClockJump {
+        host: usize,
+        /// How far the clock jumps, in milliseconds.
+        by_ms: i64,
+    },
+    /// One row of a host's home data fails its checksum until the row is overwritten.
+    Rot { host: usize },
+    /// One row of a host's home data disappears without a trace.
+    SilentLoss { host: usize },
+    /// A disk begins or ceases to lie: while it lies, it reports syncs as done, but loses the data with the next power
+    /// failure.
+    Lies { host: usize, lies: bool },
+    /// A disk stalls, so that no read and no sync ends, or it works again.
+    Stall { host: usize, stalled: bool },
+    /// A host is destroyed. It comes back after the work if no administrator has declared it lost, or if
+    /// [`Knobs::lost_return`] is set.
+    Destroy { host: usize },
+    /// This is no fault: an administrator gives an order at a node.
+    Order {
+        host: usize,
+        /// The order.
+        order: Order,
+    },
+    /// Writes to a disk fail, or succeed again.
+    ReadOnly {
+        host: usize,
+        /// Whether writes fail.
+        read_only: bool,
+    },
+}
+
+impl Fault {
+    /// Returns the name under which the log counts this fault each time that it takes effect. Returns none for the end
+    /// of a fault, and for faults that always take effect.
+    pub fn kind(&self) -> Option<&'static str> {
+        Some(match self {
+            Fault::Crash { .. } => "fault: crash",
+            Fault::PowerOff { .. } => "fault: power off",
+            Fault::Drain { .. } => "fault: drain",
+            Fault::PowerLoss => "fault: power loss",
+            Fault::Wipe { .. } => "fault: wipe",
+            Fault::Restore { .. } => "fault: restore",
+            Fault::Cut { .. } => "fault: cut",
+            Fault::Loss { permille: 1.. } => "fault: loss",
+            Fault::Duplicate { permille: 1.. } => "fault: duplicate",
+            Fault::Hold { permille: 1.., .. } => "fault: held back",
+            Fault::Refuse { permille: 1.. } => "fault: queue full",
+            Fault::Slower { by: 1.. } => "fault: slow network",
+            Fault::SlowNode { factor: 2.., .. } => "fault: slow node",
+            Fault::SlowDisk { factor: 2.., .. } => "fault: slow disk",
+            Fault::SyncError { .. } => "fault: sync error",
+            Fault::Full { full: true, .. } => "fault: full",
+            Fault::Busy { permille: 1.., .. } => "fault: busy",
+            Fault::ReadErrors { permille: 1.., .. } => "fault: read error",
+            Fault::Freeze { .. } => "fault: freeze",
+            Fault::ClockJump { .. } => "fault: clock jump",
+            Fault::Pause { .. } => "fault: pause",
+            Fault::Slew { ppm: ..=-1 | 1.., .. } => "fault: clock slewed",
+            Fault::Rot { .. } => "fault: rot",
+            Fault::SilentLoss { .. } => "fault: silent loss",
+            Fault::Lies { lies: true, .. } => "fault: lie",
+            Fault::Stall { stalled: true, .. } => "fault: stall",
+            Fault::ReadOnly { read_only: true, .. } => "fault: read-only",
+            Fault::Destroy { .. } => "fault: destroyed",
+            Fault::Order { order: Order::Commit | Order::Force, .. } => admin::CHANGED,
+            _ => return None,
+        })
+    }
+}
+
+/// Draws the faults of a run, in order of time.
+pub fn draw(seed: u64, knobs: &Knobs) -> Vec<Timed> {
+    let mut plan = Plan {
+        rng: Rng::stream(seed, "nemesis", 0),
+        hosts: knobs.machines(),
+        loser: Rng::stream(seed, "loser", 0).index(knobs.machines()),
+        faults: Vec::new(),
+    };
+    let mut at_ms = BEGIN_MS + plan.rng.below(400);
+    let mut spent = BTreeSet::new();
+    while at_ms < knobs.length_ms {
+        let class = plan.rng.pick(&knobs.classes);
+        let is_once = matches!(class, Class::Wipe | Class::SilentLoss | Class::Lies);
+        if !is_once || spent.insert(class) {
+            plan.episode(class, at_ms);
+        }
+        at_ms += plan.rng.between(150, 1_200);
+    }
+    let rng = &mut Rng::stream(seed, "clocks", 0);
+    if rng.chance(CLOCKS_PERMILLE) {
+        plan.clocks(rng, knobs.length_ms);
+    }
+    plan.faults.extend(admin::draw(seed, knobs));
+    plan.faults.sort_by_key(|timed| timed.at_ms);
+    plan.faults
+}
+
+struct Plan {
+    rng: Rng,
+    hosts: usize,
+    /// The only host whose disk may lose or damage anything.
+    loser: usize,
+    faults: Vec<Timed>,
+}
+
+impl Plan {
+    fn episode(&mut self, class: Class, at: u64) {
+        let host = self.rng.index(self.hosts);
+        match class {
+            Class::Crash if self.rng.chance(200) => self.add(at, Fault::Drain { host }),
+            Class::Crash => {
+                let off = self.rng.chance(400);
+                self.add(at, if off { Fault::PowerOff { host } } else { Fault::Crash { host } });
+                let down = self.rng.between(20, 1_200);
+                self.add(at + down, Fault::Start { host });
+            }
+            Class::PowerLoss => {
+                self.add(at, Fault::PowerLoss);
+                for host in 0..self.hosts {
+                    let down = self.rng.between(10, 500);
+                    self.add(at + down, Fault::Start { host });
+                }
+            }
+            Class::Cut => self.cut(at),
+            Class::Weather => self.weather(at),
+            Class::Slow => {
+                let lasts = self.rng.between(200, 1_500);
+                let factor = self.rng.pick(&[5, 30, 100]);
+                if self.rng.chance(500) {
+                    self.add(at, Fault::SlowNode { host, factor });
+                    self.add(at + lasts, Fault::SlowNode { host, factor: 1 });
+                } else {
+                    self.add(at, Fault::SlowDisk { host, factor });
+                    self.add(at + lasts, Fault::SlowDisk { host, factor: 1 });
+                }
+            }
+            Class::DiskFault => self.disk_fault(at, host),
+            Class::ReadError => {
+                let permille = self.rng.pick(&[50, 300, 1000]);
+                let lasts = self.rng.between(100, 1_000);
+                self.add(at, Fault::ReadErrors { host, permille });
+                self.add(at + lasts, Fault::ReadErrors { host, permille: 0 });
+            }
+            Class::Wipe => {
+                let host = self.loser;
+                self.add(at, Fault::Wipe { host });
+                let down = self.rng.between(20, 800);
+                self.add(at + down, Fault::Start { host });
+            }
+            Class::Freeze => {
+                let lasts = self.rng.between(600, 2_500);
+                self.add(at, Fault::Freeze { host });
+                self.add(at + lasts, Fault::Thaw { host });
+            }
+            Class::ClockJump => {
+                let by_ms = self.rng.between(0, 1_200_000) as i64 - 600_000;
+                self.add(at, Fault::ClockJump { host, by_ms });
+            }
+            Class::Rot => (0..self.rng.between(1, 4)).for_each(|_| {
+                let later = self.rng.below(1_000);
+                self.add(at + later, Fault::Rot { host: self.loser });
+            }),
+            Class::SilentLoss => self.add(at, Fault::SilentLoss { host: self.loser }),
+            Class::Lies => {
+                let host = self.loser;
+                self.add(at, Fault::Lies { host, lies: true });
+                let off_at = at + self.rng.between(100, 1_000);
+                self.add(off_at, Fault::PowerOff { host });
+                self.add(off_at + 1, Fault::Lies { host, lies: false });
+                let down = self.rng.between(20, 800);
+                self.add(off_at + down, Fault::Start { host });
+            }
+            Class::Stall if self.rng.chance(300) => {
+                let lasts = self.rng.between(50, 1_500);
+                self.add(at, Fault::ReadOnly { host, read_only: true });
+                self.add(at + lasts, Fault::ReadOnly { host, read_only: false });
+            }
+            Class::Stall => {
+                let lasts = self.rng.pick(&[300, 1_000, 1_000, 3_000, 6_000]);
+                self.add(at, Fault::Stall { host, stalled: true });
+                self.add(at + lasts, Fault::Stall { host, stalled: false });
+            }
+        }
+    }
+
+    /// Adds faults of one host's clocks: wrong by days, paused, and corrected slowly.
+    fn clocks(&mut self, rng: &mut Rng, length_ms: u64) {
+        let host = rng.index(self.hosts);
+        if rng.chance(600) {
+            let days = rng.between(1, 40) as i64 * if rng.chance(500) { DAY_MS } else { -DAY_MS };
+            self.add(BEGIN_MS, Fault::ClockJump { host, by_ms: days });
+            let set_right = rng.between(BEGIN_MS, length_ms);
+            self.add(set_right, Fault::ClockJump { host, by_ms: -days });
+        }
+        // A node that has just met its peers has not yet measured their clocks, and cannot correct its own.
+        let mut at = BEGIN_MS + MEASURED_MS;
+        while at < length_ms {
+            let lasts = rng.between(600, 4_000);
+            if rng.chance(500) {
+                self.add(at, Fault::Pause { host });
+                self.add(at + lasts, Fault::Thaw { host });
+            } else {
+                let ppm = rng.between(0, 2 * SLEW_PPM_MAX) as i64 - SLEW_PPM_MAX as i64;
+                self.add(at, Fault::Slew { host, ppm });
+                self.add(at + lasts, Fault::Slew { host, ppm: 0 });
+            }
+            at += lasts + rng.between(100, 1_500);
+        }
+    }
+
+    /// Cuts one link, one host or one half of the cluster off, in one direction or in both.
+    fn cut(&mut self, at: u64) {
+        let lasts = self.rng.between(200, 2_000);
+        let shape = self.rng.below(3);
+        let one_way = self.rng.chance(400);
+        let side: Vec<bool> = match shape {
+            0 => {
+                let lonely = self.rng.index(self.hosts);
+                (0..self.hosts).map(|host| host == lonely).collect()
+            }
+            _ => (0..self.hosts).map(|_| self.rng.chance(500)).collect(),
+        };
+        let (a, b) = (self.rng.index(self.hosts), self.rng.index(self.hosts));
+        for from in 0..self.hosts {
+            for to in 0..self.hosts {
+                let apart = if shape == 2 {
+                    (from, to) == (a, b) || (!one_way && (from, to) == (b, a))
+                } else {
+                    side[from] != side[to] && (!one_way || side[from])
+                };
+                if apart && from != to {
+                    self.add(at, Fault::Cut { from, to });
+                    self.add(at + lasts, Fault::Mend { from, to });
+                }
+            }
+        }
+    }
+
+    fn weather(&mut self, at: u64) {
+        let lasts = self.rng.between(300, 2_000);
+        match self.rng.below(4) {
+            0 => {
+                let permille = self.rng.pick(&[10, 50, 150]);
+                self.add(at, Fault::Loss { permille });
+                self.add(at + lasts, Fault::Loss { permille: 0 });
+            }
+            1 => {
+                let permille = self.rng.pick(&[100, 500]);
+                self.add(at, Fault::Duplicate { permille });
+                self.add(at + lasts, Fault::Duplicate { permille: 0 });
+            }
+            2 => {
+                let permille = self.rng.pick(&[20, 150]);
+                self.add(at, Fault::Refuse { permille });
+                self.add(at + lasts, Fault::Refuse { permille: 0 });
+            }
+            _ => {
+                let by = self.rng.pick(&[3, 20, 80]);
+                self.add(at, Fault::Slower { by });
+                self.add(at + lasts, Fault::Slower { by: 0 });
+            }
+        }
+    }
+
+    fn disk_fault(&mut self, at: u64, host: usize) {
+        let lasts = self.rng.between(50, 800);
+        match self.rng.below(3) {
+            0 => self.add(at, Fault::SyncError { host }),
+            1 => {
+                let lasts = lasts * self.rng.pick(&[1, 1, 4]);
+                self.add(at, Fault::Full { host, full: true });
+                self.add(at + lasts, Fault::Full { host, full: false });
+            }
+            _ => {
+                let permille = self.rng.pick(&[20, 300]);
+                self.add(at, Fault::Busy { host, permille });
+                self.add(at + lasts, Fault::Busy { host, permille: 0 });
+            }
+        }
+    }
+
+    fn add(&mut self, at_ms: u64, fault: Fault) {
+        self.faults.push(Timed { at_ms, fault });
+    }
+}
+
+/// In how many runs of a thousand one host's clocks are off by days, are corrected slowly, or stand still.
+const CLOCKS_PERMILLE: u32 = 100;
+/// The time that nodes need to measure the clocks of their peers once they have met.
+const MEASURED_MS: u64 = 1_500;
+const DAY_MS: i64 = 24 * 3600 * 1000;
+/// The fastest correction: a twelfth, the rate at which time services correct a clock unless they are configured
+/// otherwise.
+const SLEW_PPM_MAX: u64 = 83_333;
+
+/// The first faults and client steps begin after this time, when the nodes have met and know the bucket settings.
+pub const BEGIN_MS: u64 = 500;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn loser_of(fault: Fault) -> Option<usize> {
+        match fault {
+            Fault::Wipe { host }
+            | Fault::Rot { host }
+            | Fault::SilentLoss { host }
+            | Fault::Lies { host, .. } => Some(host),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn a_plan_empties_at_most_one_directory_and_is_in_order() {
+        for seed in 0..300 {
+            let knobs = Knobs::draw(seed);
+            let plan = draw(seed, &knobs);
+            assert!(plan.windows(2).all(|pair| pair[0].at_ms <= pair[1].at_ms));
+            let wiped = plan.iter().filter(|timed| matches!(timed.fault, Fault::Wipe { .. })).count();
+            assert!(wiped <= 1, "seed {seed}");
+            assert!(wiped == 0 || (knobs.n > 1 && knobs.w != 1), "seed {seed}: a single copy would be lost");
+            let losers: BTreeSet<usize> = plan.iter().filter_map(|timed| loser_of(timed.fault)).collect();
+            assert!(losers.len() <= 1, "seed {seed}: {losers:?} would lose more than one copy");
+            assert!(losers.is_empty() || (knobs.n > 1 && knobs.w != 1), "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! The options of one run. They are drawn from the seed, printed with every failure, and kept with every regression.
+//!
+//! This is swarm testing: each seed has other hosts, other limits and other kinds of faults, so that no kind of fault
+//! hides the effects of another.
+
+use crate::workload::Mix;
+use crate::workload::redis::RedisKnobs;
+use crate::world::disk::DiskProfile;
+use crate::world::net::NetProfile;
+use crate::world::rng::Rng;
+use gramme_core::limits::{AUDIT_MS, SCRUB_MS};
+use serde::{Deserialize, Serialize};
+
+/// The options of one run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Knobs {
+    /// The number of hosts that are members at the beginning.
+    pub hosts: usize,
+    /// N, the number of copies of each partition.
+    pub n: usize,
+    /// Q, the number of partitions of the ring.
+    pub partitions: usize,
+    /// S, the number of shards of each host.
+    pub shards: usize,
+    /// The number of zones that the hosts are spread over.
+    pub zones: usize,
+    /// How long the workload lasts, in simulated milliseconds.
+    pub length_ms: u64,
+    pub clients: usize,
+    /// The number of keys in each bucket.
+    pub keys: usize,
+    /// How many of a hundred client steps use the first key of a bucket.
+    pub hot_percent: u32,
+    /// The time that a client gives the node for a request, in milliseconds.
+    pub request_ms: u64,
+    /// How long a client waits for the answer to one attempt, in milliseconds.
+    pub attempt_ms: u64,
+    /// The mean pause between two steps of a client, in milliseconds.
+    pub think_ms: u64,
+    /// The size of each shard's cache of decoded records, in bytes.
+    pub cache_bytes: usize,
+    /// The most siblings that the bucket `own` allows.
+    pub siblings_max: u64,
+    /// R for client steps that name none; 0 uses the bucket's setting.
+    pub r: u8,
+    /// W for client steps that name none; 0 uses the bucket's setting.
+    pub w: u8,
+    /// The usual latencies of the network.
+    pub net: NetProfile,
+    /// The usual latencies of the disks.
+    pub disk: DiskProfile,
+    /// How far wall clocks are off at the start, in milliseconds: one number per host.
+    pub wall_offset_ms: Vec<i64>,
+    /// How much faster clocks run than true time, in millionths: one number per host.
+    pub drift_ppm: Vec<i64>,
+    /// Whether the data directories are new, so that each node must first hear from its peers that it has lost
+    /// nothing.
+    pub begin_unproven: bool,
+    /// The kinds of faults that may happen.
+    pub classes: Vec<Class>,
+    /// What makes the homes equal after the faults.
+    #[serde(default)]
+    pub healer: Healer,
+    /// Which steps the clients take most.
+    #[serde(default)]
+    pub mix: Mix,
+    /// The time between two audits of a partition with the same home, in milliseconds.
+    #[serde(default = "audit_ms_usual")]
+    pub audit_ms: u64,
+    /// Whether some writes are conditional.
+    #[serde(default)]
+    pub conditions: bool,
+    /// The shortest time between the expiry of a value and its replacement by a tombstone, in milliseconds.
+    #[serde(default = "never_buried")]
+    pub expiry_after_ms: u64,
+    /// Whether some writes are buffered: acknowledged before they are on disk.
+    #[serde(default)]
+    pub buffered: bool,
+    /// The time in which each home rereads all its rows once, in milliseconds.
+    #[serde(default = "scrub_ms_usual")]
+    pub scrub_ms: u64,
+    /// How much longer the healed cluster runs before the checkers judge it, in milliseconds, so that frames which
+    /// were held back for long still arrive.
+    #[serde(default)]
+    pub linger_ms: u64,
+    /// The number of hosts beyond the first members. Each runs a node that asks to join. Without such hosts the ring
+    /// never changes.
+    #[serde(default)]
+    pub spares: usize,
+    /// Whether one member may be destroyed and declared lost.
+    #[serde(default)]
+    pub loses_node: bool,
+    /// Whether a node that was declared lost returns after the faults.
+    #[serde(default)]
+    pub lost_return: bool,
+    /// The number of clients that change the fields of one hash.
+    #[serde(default)]
+    pub fields_clients: usize,
+    /// Which kind of collection stands in the place of that hash, counted from 0: hash, set, sorted set, list.
+    #[serde(default)]
+    pub fields_kind: usize,
+    /// Whether these clients also delete the whole, and remove elements on the condition that they have not changed.
+    #[serde(default)]
+    pub fields_cleared: bool,
+    /// The number of clients that add to one counter and change its time to live.
+    #[serde(default)]
+    pub counter_clients: usize,
+    /// Whether these clients name some additions, and send them twice.
+    #[serde(default)]
+    pub counter_named: bool,
+    /// The number of clients that push to and pop from one queue.
+    #[serde(default)]
+    pub queue_clients: usize,
+    /// Whether the queue is a stream instead of a list.
+    #[serde(default)]
+    pub queue_is_stream: bool,
+    /// Whether a client waits for changes of the keys.
+    #[serde(default)]
+    pub watches: bool,
+    /// The Redis clients, which only scenarios have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redis: Option<RedisKnobs>,
+}
+
+/// What makes the homes of a key equal after the faults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Healer {
+    /// Read repair: the harness reads every key once from all its homes.
+    #[default]
+    Reads,
+    /// The nodes themselves, by exchanges, refills and handoff; no client reads anything.
+    Exchange,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Class {
+    /// A process is killed and started again.
+    Crash,
+    /// The power of the whole cluster fails.
+    PowerLoss,
+    /// Links are cut, one way or both.
+    Cut,
+    /// Frames are lost, doubled or late, or find the sender's queue full.
+    Weather,
+    /// One host's network or disk is slow.
+    Slow,
+    /// Syncs fail, a disk is full, or a disk is busy.
+    DiskFault,
+    ReadError,
+    /// One directory is emptied.
+    Wipe,
+    /// A process stops running for a while, and then goes on.
+    Freeze,
+    ClockJump,
+    /// Rows of one disk are damaged.
+    Rot,
+    /// Disks stall, or become read-only.
+    Stall,
+    /// One row of one disk disappears without a trace. Gramme promises nothing for this case, and it is seldom drawn.
+    SilentLoss,
+    /// One disk lies about its syncs and loses power. Gramme promises nothing for this case, and it is seldom drawn.
+    Lies,
+}
+
+/// The kinds of faults that are drawn often.
+pub const CLASSES: [Class; 10] = [
+    Class::Crash,
+    Class::PowerLoss,
+    Class::Cut,
+    Class::Weather,
+    Class::Slow,
+    Class::DiskFault,
+    Class::ReadError,
+    Class::Wipe,
+    Class::Freeze,
+    Class::ClockJump,
+];
+
+impl Class {
+    /// Whether this fault makes one disk lose data, so that a write with a single copy may be lost.
+    pub fn loses(self) -> bool {
+        matches!(self, Class::Wipe | Class::Rot | Class::SilentLoss | Class::Lies)
+    }
+}
+
+impl Knobs {
+    pub fn draw(seed: u64) -> Knobs {
+        let rng = &mut Rng::stream(seed, "knobs", 0);
+        let hosts = rng.pick(&[3, 3, 4, 5, 5]);
+        let n = rng.pick(&[3, 3, 3, 3, 3, 3, 2, 1]).min(hosts);
+        let mut classes: Vec<Class> = CLASSES.into_iter().filter(|_| rng.chance(350)).collect();
+        // With N=1 a wiped disk loses data for ever, whatever the nodes do.
+        if n == 1 {
+            classes.retain(|class| *class != Class::Wipe);
+        }
+        let more = &mut Rng::stream(seed, "more classes", 0);
+        let seldom = [(Class::Stall, 200), (Class::Rot, 250), (Class::SilentLoss, 30), (Class::Lies, 40)];
+        for (class, permille) in seldom {
+            if more.chance(permille) && (n > 1 || class == Class::Stall) {
+                classes.push(class);
+            }
+        }
+        if classes.is_empty() {
+            classes.push(Class::Crash);
+        }
+        let loses = classes.iter().any(|class| class.loses());
+        let quorum = n / 2 + 1;
+        let own_levels = rng.chance(300);
+        let w_min = if loses { 2 } else { 1 };
+        let wild_clocks = rng.chance(400);
+        let mut knobs = Knobs {
+            hosts,
+            n,
+            partitions: rng.pick(&[4, 8, 16]),
+            shards: rng.pick(&[1, 1, 2]),
+            zones: rng.pick(&[1, hosts, 3]),
+            length_ms: rng.between(2_500, 7_000),
+            clients: rng.between(2, 5) as usize,
+            keys: rng.between(1, 4) as usize,
+            hot_percent: rng.pick(&[0, 30, 60]),
+            request_ms: rng.pick(&[300, 600, 1000, 1000]),
+            attempt_ms: rng.pick(&[150, 300, 300]),
+            think_ms: rng.pick(&[20, 40, 80]),
+            cache_bytes: rng.pick(&[0, 4096, 1 << 20]),
+            siblings_max: rng.pick(&[3, 8, 100]),
+            r: if own_levels { rng.between(1, n as u64) as u8 } else { 0 },
+            w: if own_levels { rng.between(w_min.min(quorum as u64), n as u64) as u8 } else { 0 },
+            net: NetProfile {
+                base_us: rng.pick(&[50, 200, 1000]),
+                jitter_us: rng.pick(&[50, 500, 3000]),
+                straggler_permille: rng.pick(&[0, 1, 8]),
+                closes_in_order: false,
+            },
+            disk: DiskProfile {
+                sync_us: rng.pick(&[50, 500, 4000, 15_000]),
+                read_waits_permille: rng.pick(&[0, 100, 500]),
+                read_us: rng.pick(&[50, 1000]),
+                reads_see_waiting: rng.chance(500),
+                is_log: Rng::stream(seed, "engine", 0).chance(LOG_PERMILLE),
+                has_index: Rng::stream(seed, "index", 0).chance(600),
+            },
+            wall_offset_ms: (0..hosts)
+                .map(|_| {
+                    if wild_clocks { rng.between(0, 240_000) as i64 - 120_000 } else { rng.below(20) as i64 }
+                })
+                .collect(),
+            drift_ppm: (0..hosts).map(|_| rng.below(800) as i64 - 400).collect(),
+            begin_unproven: rng.chance(300),
+            classes,
+            // Some runs heal by reads alone, to test that read repair makes homes equal without the exchanges.
+            healer: if rng.chance(150) { Healer::Reads } else { Healer::Exchange },
+            mix: Mix::Ordinary,
+            audit_ms: rng.pick(&[800, 2_500, AUDIT_MS, AUDIT_MS]),
+            conditions: rng.chance(300),
+            expiry_after_ms: rng.pick(&[500, 1_500, HOUR_MS, HOUR_MS]),
+            buffered: rng.chance(300),
+            scrub_ms: SCRUB_MS,
+            linger_ms: 0,
+            spares: 0,
+            loses_node: false,
+            lost_return: false,
+            fields_clients: 0,
+            fields_kind: 0,
+            fields_cleared: false,
+            counter_clients: 0,
+            counter_named: Rng::stream(seed, "named additions", 0).chance(500),
+            queue_clients: 0,
+            queue_is_stream: false,
+            watches: Rng::stream(seed, "watches", 0).chance(WATCHES_PERMILLE),
+            redis: None,
+        };
+        knobs.draw_ring(seed, loses);
+        knobs.draw_fields(seed);
+        if Rng::stream(seed, "counter knobs", 0).chance(COUNTER_PERMILLE) {
+            knobs.counter_clients = 2;
+        }
+        // With `Healer::Reads` the checkers look at the disks only once, when a tombstone for an expired value may not
+        // have reached all homes.
+        if knobs.healer == Healer::Reads {
+            knobs.expiry_after_ms = HOUR_MS;
+        }
+        knobs
+    }
+
+    /// Draws in some runs how the ring changes.
+    fn draw_ring(&mut self, seed: u64, loses: bool) {
+        let rng = &mut Rng::stream(seed, "ring knobs", 0);
+        // New homes get their data by exchanges, which `Healer::Reads` switches off.
+        if !rng.chance(RING_PERMILLE) || self.healer == Healer::Reads {
+            return;
+        }
+        self.spares = rng.between(1, 4) as usize;
+        // A lost node loses its disk. A run has either a lost node or a disk that loses data, never both.
+        self.loses_node = rng.chance(400) && self.n > 1 && !loses;
+        self.lost_return = rng.chance(500);
+        if self.loses_node && self.w == 1 {
+            self.w = 2;
+        }
+        self.grow_machines(rng);
+    }
+
+    /// Draws in some runs clients that change a hash or a queue. A node notices a damaged or missing row of an element only when it reads
+    /// the whole collection, so the disks of these runs lose no single rows.
+    fn draw_fields(&mut self, seed: u64) {
+        let rng = &mut Rng::stream(seed, "fields knobs", 0);
+        let loses_rows = |class: &Class| matches!(class, Class::Rot | Class::SilentLoss | Class::Lies);
+        if rng.chance(FIELDS_PERMILLE) && !self.classes.iter().any(loses_rows) {
+            (self.fields_clients, self.fields_kind, self.fields_cleared) = (2, rng.index(4), rng.chance(500));
+        }
+        if rng.chance(QUEUE_PERMILLE) && !self.classes.iter().any(loses_rows) {
+            (self.queue_clients, self.queue_is_stream) = (3, rng.chance(400));
+        }
+    }
+
+    /// Draws clocks for the hosts that have none yet.
+    pub fn grow_machines(&mut self, rng: &mut Rng) {
+        let machines = self.machines();
+        self.wall_offset_ms.resize_with(machines, || rng.below(20) as i64);
+        self.drift_ppm.resize_with(machines, || rng.below(800) as i64 - 400);
+    }
+
+    /// Returns the number of all hosts: the first members, and the hosts that ask to join.
+    pub fn machines(&self) -> usize {
+        self.hosts + self.spares
+    }
+
+    /// Whether a node or a disk may be lost, so that a write with a single copy may be lost.
+    pub fn loses(&self) -> bool {
+        self.loses_node || self.classes.iter().any(|class| class.loses())
+    }
+
+    /// Whether nodes replace expired values by tombstones during the run.
+    pub fn buries(&self) -> bool {
+        self.expiry_after_ms < HOUR_MS
+    }
+
+    /// Returns the most steps that one client takes.
+    pub fn steps_max(&self) -> usize {
+        let of_length = self.length_ms as usize / 30;
+        (if self.clients > CROWD { 2 * STEPS_MAX } else { STEPS_MAX }).max(of_length)
+    }
+}
+
+fn audit_ms_usual() -> u64 {
+    AUDIT_MS
+}
+
+fn scrub_ms_usual() -> u64 {
+    SCRUB_MS
+}
+
+fn never_buried() -> u64 {
+    HOUR_MS
+}
+
+/// In how many runs of a thousand the ring changes.
+const RING_PERMILLE: u32 = 300;
+/// In how many runs of a thousand clients change a hash, if the disks allow it.
+const FIELDS_PERMILLE: u32 = 350;
+/// In how many runs of a thousand clients use a queue, if the disks allow it.
+const QUEUE_PERMILLE: u32 = 250;
+/// In how many runs of a thousand a client watches keys.
+const WATCHES_PERMILLE: u32 = 300;
+/// How many runs of a thousand have clients that add to a counter.
+const COUNTER_PERMILLE: u32 = 300;
+/// An hour, which is longer than any run.
+pub const HOUR_MS: u64 = 3_600_000;
+/// In how many runs of a thousand the rows are in a log.
+const LOG_PERMILLE: u32 = 300;
+const STEPS_MAX: usize = 160;
+/// A run with more clients than this is meant to overload the cluster.
+const CROWD: usize = 8;

@@ -1,0 +1,214 @@
+//! One Redis client, with the part of the Redis door that turns its requests into calls of a node.
+
+use super::Phase;
+use crate::harness::cluster::{Called, Cluster};
+use crate::workload::LWW;
+use crate::world::name;
+use crate::world::rng::Rng;
+use crate::world::timer::Sleep;
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use gramme_check::redis::{Operation, Reply, Request as RedisRequest, Words};
+use gramme_core::bucket::Level;
+use gramme_core::record::Content;
+use gramme_core::{Key, Outcome, RequestId};
+use gramme_node::request::{Call, Get, Request, Response};
+use gramme_wire::resp::Reply as WireReply;
+use gramme_wire::transact::{Command, Run, Watched};
+use gramme_wire::{Failure, Put, Reason};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::rc::Rc;
+
+/// What the clients of one phase share.
+pub(super) struct Shared {
+    pub(super) cluster: Cluster,
+    /// The hosts at which clients connect.
+    pub(super) doors: Vec<usize>,
+    /// The hosts that may be down, stopping or no members. Their refusals are no failures of the cluster.
+    pub(super) transient: BTreeSet<usize>,
+    pub(super) r: Option<Level>,
+    pub(super) w: Option<Level>,
+    pub(super) request_ms: u64,
+    pub(super) phase: RefCell<Phase>,
+}
+
+pub(super) struct RedisClient {
+    number: usize,
+    shared: Rc<Shared>,
+    pub(super) rng: Rng,
+    /// The host and the shard of the connection.
+    door: (usize, usize),
+    watched: Vec<Watched>,
+}
+
+impl RedisClient {
+    pub(super) fn new(number: usize, shared: Rc<Shared>, rng: Rng) -> RedisClient {
+        let mut client = RedisClient { number, shared, rng, door: (0, 0), watched: Vec::new() };
+        client.reconnect();
+        client
+    }
+
+    fn reconnect(&mut self) {
+        self.door = (self.rng.pick(&self.shared.doors), self.rng.index(self.shared.cluster.world().shards()));
+    }
+
+    /// Sends a request, and returns it with its replies and the reason of a failure that has no excuse.
+    pub(super) async fn send(&mut self, request: RedisRequest) -> (Operation, Option<String>) {
+        let world = self.shared.cluster.world().clone();
+        let (host, invoked) = (self.door.0, world.now() / 1000);
+        let is_transient = self.shared.transient.contains(&host);
+        let call = self.call_for(&request);
+        let mut reason = None;
+        let replies = match self.call(call).await {
+            Some(Called::Answered(Response::Failed(failure))) => {
+                let reply = from_failure(&failure, &mut reason);
+                reason.take_if(|_| {
+                    is_transient && reply == Reply::NotApplied && failure.reason == Reason::Unsuitable
+                });
+                request.failed(reply)
+            }
+            Some(Called::Answered(response)) => self.replies(&request, response, &mut reason),
+            Some(lost) => {
+                reason = (!is_transient).then(|| format!("{lost:?}"));
+                request.failed(if let Called::Unreachable = lost {
+                    Reply::NotApplied
+                } else {
+                    Reply::MaybeApplied
+                })
+            }
+            None => {
+                reason = Some("no reply".to_owned());
+                request.failed(Reply::MaybeApplied)
+            }
+        };
+        let operation =
+            Operation { client: self.number, invoked, returned: world.now() / 1000, request, replies };
+        world.note("redis", host as u64, operation.returned, || format!("at {}: {operation}", name(host)));
+        if operation.has_failed() || self.rng.chance(RECONNECT_PERMILLE) {
+            self.reconnect();
+        }
+        let failure = reason.map(|reason| format!("{operation}, at {}: {reason}", name(host)));
+        (operation, failure)
+    }
+
+    /// Like [`RedisClient::send`], and records the result.
+    pub(super) async fn record(&mut self, request: RedisRequest) -> Vec<Reply> {
+        let (operation, failure) = self.send(request).await;
+        let (mut phase, replies) = (self.shared.phase.borrow_mut(), operation.replies.clone());
+        phase.operations.push(operation);
+        phase.failures.extend(failure);
+        replies
+    }
+
+    fn call_for(&mut self, request: &RedisRequest) -> Request {
+        let Shared { r, w, .. } = *self.shared;
+        let commands = request.commands().iter().map(command).collect();
+        let mut run = match request {
+            RedisRequest::Command(words) if words[0] == "GET" => {
+                return Request::GetString(Get { r, ..Get::new(key(&words[1])) });
+            }
+            RedisRequest::Command(words) if words[0] == "SET" && words.len() == 3 => {
+                let id = RequestId((u128::from(self.rng.draw()) << 64) | u128::from(self.rng.draw()));
+                let put = Put::new(key(&words[1]), Content::Value(words[2].clone().into()), id);
+                return Request::SetString(Box::new(Put { w, ..put }));
+            }
+            RedisRequest::Command(_) | RedisRequest::Pipeline(_) => Run::pipeline(commands),
+            RedisRequest::Watch(keys) => {
+                Run::pipeline(vec![command(&[&["WATCH".to_owned()], &keys[..]].concat())])
+            }
+            RedisRequest::Multi { watched: true, .. } => {
+                Run::multi(commands, std::mem::take(&mut self.watched))
+            }
+            RedisRequest::Multi { watched: false, .. } => Run::multi(commands, Vec::new()),
+        };
+        (run.r, run.w) = (r, w);
+        Request::Run(Box::new(run))
+    }
+
+    /// Returns `None` if the client gives up.
+    async fn call(&self, request: Request) -> Option<Called> {
+        let Shared { cluster, request_ms, .. } = &*self.shared;
+        let (host, shard) = self.door;
+        let (is_run, call) = (matches!(request, Request::Run(_)), Call::new(*request_ms, request));
+        let called = pin!(async {
+            if is_run {
+                cluster.call_shard(host, shard, call, Box::new(|_, _| {})).await
+            } else {
+                cluster.call(host, call, Box::new(|_, _| {})).await
+            }
+        });
+        let timeout = pin!(Sleep::span(cluster.world().clone(), (request_ms + GRACE_MS) * 1_000_000));
+        match select(called, timeout).await {
+            Either::Left((called, _)) => Some(called),
+            Either::Right(_) => None,
+        }
+    }
+
+    fn replies(
+        &mut self,
+        request: &RedisRequest,
+        response: Response,
+        reason: &mut Option<String>,
+    ) -> Vec<Reply> {
+        let ran = match response {
+            Response::Reply(reply) => return vec![from_wire(&reply, reason)],
+            Response::Stored(_) => return vec![from_wire(&WireReply::Ok, reason)],
+            Response::Ran(ran) => ran,
+            other => return request.failed(Reply::Error(format!("{other:?}"))),
+        };
+        let replies: Vec<Reply> = ran.replies.iter().map(|reply| from_wire(reply, reason)).collect();
+        let failed = |outcome: Reply| replies.contains(&outcome).then_some(outcome);
+        match (request, failed(Reply::MaybeApplied).or(failed(Reply::NotApplied))) {
+            (RedisRequest::Command(_) | RedisRequest::Pipeline(_), _) => replies,
+            (_, Some(failure)) => vec![failure],
+            (RedisRequest::Watch(keys), None) => {
+                let keys: Vec<Key> = keys.iter().map(|name| key(name)).collect();
+                let Some(watched) = Watched::from_reply(&keys, &ran.replies[0]) else { return replies };
+                self.watched = watched;
+                vec![Reply::ok()]
+            }
+            (RedisRequest::Multi { .. }, None) if ran.is_aborted() => vec![Reply::Nil],
+            (RedisRequest::Multi { .. }, None) => vec![Reply::Array(replies)],
+        }
+    }
+}
+
+fn key(name: &str) -> Key {
+    Key::new(LWW, name.as_bytes()).expect("the workload's keys are valid")
+}
+
+fn command(words: &Words) -> Command {
+    Command::new(0, words.iter().cloned().map(Bytes::from).collect())
+}
+
+/// Returns a reply as a client of RESP2 sees it, and notes the reason of a failure.
+fn from_wire(reply: &WireReply, reason: &mut Option<String>) -> Reply {
+    match reply {
+        WireReply::Ok => Reply::ok(),
+        WireReply::Null | WireReply::NoArray => Reply::Nil,
+        WireReply::Integer(number) => Reply::Integer(*number),
+        WireReply::Boolean(truth) => Reply::Integer((*truth).into()),
+        WireReply::Simple(text) => Reply::Text((*text).to_owned()),
+        WireReply::Status(text) | WireReply::Text(text) => Reply::Text(text.clone()),
+        WireReply::Value(bytes) => Reply::Text(String::from_utf8_lossy(bytes).into_owned()),
+        WireReply::Array(items) | WireReply::Set(items) => {
+            Reply::Array(items.iter().map(|item| from_wire(item, reason)).collect())
+        }
+        WireReply::Counted(_, reply) => from_wire(reply, reason),
+        WireReply::Error(text) => Reply::Error(text.clone()),
+        WireReply::Failed(failure) => from_failure(failure, reason),
+        other => Reply::Error(format!("{other:?}")),
+    }
+}
+
+fn from_failure(failure: &Failure, reason: &mut Option<String>) -> Reply {
+    *reason = Some(format!("{:?}", failure.reason));
+    if failure.outcome == Outcome::NotApplied { Reply::NotApplied } else { Reply::MaybeApplied }
+}
+
+/// After how many requests of a thousand a client moves to another door.
+const RECONNECT_PERMILLE: u32 = 100;
+/// How much longer than its timeout a client waits for a request.
+const GRACE_MS: u64 = 500;

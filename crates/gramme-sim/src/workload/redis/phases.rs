@@ -1,0 +1,220 @@
+//! The phases of the Redis clients within a run: their work, the final reads, and after faults a healthy phase.
+
+use super::client::{RedisClient, Shared};
+use super::{HEALTHY_REQUEST_MS, Phase, RedisHistory, RedisKnobs};
+use crate::harness::cluster::Cluster;
+use crate::harness::run::Plan;
+use crate::workload::admin::Order;
+use crate::workload::client::level;
+use crate::workload::nemesis::{Fault, Timed};
+use crate::world::name;
+use crate::world::rng::Rng;
+use crate::world::timer::Sleep;
+use futures_util::future::{LocalBoxFuture, join_all};
+use gramme_check::redis::{Mix, Reply, Workload, final_reads};
+use gramme_core::notifications::{Flags, Notifications};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The Redis clients of one run.
+pub(crate) struct Phases<'a> {
+    plan: &'a Plan,
+    knobs: &'a RedisKnobs,
+    work: Rc<Shared>,
+    clock_error_us: Option<u64>,
+    locks_left: RefCell<Vec<String>>,
+}
+
+impl<'a> Phases<'a> {
+    /// Returns `None` if the plan has no Redis clients.
+    pub(crate) fn new(plan: &'a Plan, cluster: &Cluster) -> Option<Phases<'a>> {
+        let knobs = plan.knobs.redis.as_ref()?;
+        if knobs.notifies {
+            let flags = Flags::parse(b"KAn").expect("these flags exist");
+            cluster.world().notifications.set(Notifications { flags, expired_since_ms: 0 });
+        }
+        let work = Rc::new(Shared {
+            cluster: cluster.clone(),
+            doors: (0..plan.knobs.machines()).collect(),
+            transient: transient_hosts(plan),
+            r: level(plan.knobs.r),
+            w: level(plan.knobs.w),
+            request_ms: knobs.request_ms,
+            phase: RefCell::default(),
+        });
+        Some(Phases {
+            plan,
+            knobs,
+            work,
+            clock_error_us: clock_error_us(plan),
+            locks_left: RefCell::default(),
+        })
+    }
+
+    /// Returns the work of each client.
+    pub(crate) fn clients(&self) -> Vec<LocalBoxFuture<'static, ()>> {
+        self.clients_of(self.knobs, "work", &self.work)
+    }
+
+    fn clients_of(
+        &self,
+        knobs: &RedisKnobs,
+        phase: &str,
+        shared: &Rc<Shared>,
+    ) -> Vec<LocalBoxFuture<'static, ()>> {
+        let mut mixes = Mix::ALL.to_vec();
+        mixes.retain(|mix| knobs.mixes.iter().any(|name| name == mix.as_str()));
+        // With wrong clocks nobody can say when a lease ends.
+        if self.clock_error_us.is_none() {
+            mixes.iter_mut().filter(|mix| **mix == Mix::Lease).for_each(|mix| *mix = Mix::Lock);
+        }
+        let workload = Rc::new(RefCell::new(Workload::new(self.plan.seed, phase, &mixes)));
+        let client = |number: usize| {
+            let client =
+                RedisClient::new(number, shared.clone(), Rng::stream(self.plan.seed, phase, number as u64));
+            Box::pin(work(client, number, knobs.clone(), shared.clone(), workload.clone())) as _
+        };
+        (0..knobs.clients).map(client).collect()
+    }
+
+    /// In a healthy run every lock must end with its round, long before its timeout.
+    pub(crate) fn after_work(&self) {
+        if self.knobs.is_healthy {
+            self.pause(RELEASE_MS);
+            self.note_locks();
+        }
+    }
+
+    /// Runs the last phases at the members of a cluster that has converged.
+    pub(crate) fn finish(&self, members: Vec<usize>) -> RedisHistory {
+        let cluster = &self.work.cluster;
+        cluster.world().net.borrow_mut().end_stragglers();
+        self.pause(RELEASE_MS);
+        let shared = Rc::new(Shared {
+            cluster: cluster.clone(),
+            doors: members,
+            transient: BTreeSet::new(),
+            r: None,
+            w: None,
+            request_ms: HEALTHY_REQUEST_MS,
+            phase: RefCell::default(),
+        });
+        let work = self.work.phase.take();
+        let final_reads = self.read_all(&work, &shared);
+        if !self.knobs.is_healthy {
+            let from_ms = cluster.world().now() / 1_000_000;
+            let (until_ms, period_ms) = (from_ms + AFTERWARDS_MS, AFTERWARDS_MS);
+            let knobs =
+                RedisKnobs { from_ms, until_ms, period_ms, burst: AFTERWARDS_REQUESTS, ..self.knobs.clone() };
+            cluster.world().run_for(PHASE_NS, join_all(self.clients_of(&knobs, "afterwards", &shared)));
+        }
+        self.pause(RELEASE_MS);
+        self.note_locks();
+        RedisHistory {
+            is_healthy: self.knobs.is_healthy,
+            forbids_tearing: self.knobs.forbids_tearing,
+            has_crashes: !cluster.ended_between(0, u64::MAX).is_empty(),
+            clock_error_us: self.clock_error_us,
+            work,
+            final_reads,
+            afterwards: shared.phase.take(),
+            published: cluster.world().published.take(),
+            locks_left: self.locks_left.take(),
+        }
+    }
+
+    fn read_all(&self, work: &Phase, shared: &Rc<Shared>) -> Phase {
+        let mut reader =
+            RedisClient::new(self.knobs.clients, shared.clone(), Rng::stream(self.plan.seed, "final", 0));
+        let reads = final_reads(&work.operations);
+        shared.cluster.world().run_for(PHASE_NS, async move {
+            for read in reads {
+                reader.record(read).await;
+            }
+        });
+        shared.phase.take()
+    }
+
+    fn note_locks(&self) {
+        let cluster = &self.work.cluster;
+        let now_ms = cluster.world().now() / 1_000_000;
+        for host in 0..self.plan.knobs.machines() {
+            let locks: usize = cluster.nodes(host).iter().map(|node| node.status().locks).sum();
+            if locks > 0 {
+                self.locks_left
+                    .borrow_mut()
+                    .push(format!("{} still has {locks} locks at {now_ms} ms", name(host)));
+            }
+        }
+    }
+
+    fn pause(&self, ms: u64) {
+        let world = self.work.cluster.world();
+        world.run_until(world.now() + ms * 1_000_000);
+    }
+}
+
+async fn work(
+    mut client: RedisClient,
+    number: usize,
+    knobs: RedisKnobs,
+    shared: Rc<Shared>,
+    workload: Rc<RefCell<Workload>>,
+) {
+    let world = shared.cluster.world();
+    for start_ms in (knobs.from_ms..knobs.until_ms).step_by(knobs.period_ms as usize) {
+        Sleep::until(world.clone(), start_ms * 1_000_000).await;
+        for _ in 0..knobs.burst {
+            Sleep::span(world.clone(), client.rng.spread(knobs.think_us) * 1000).await;
+            if world.now() > knobs.until_ms * 1_000_000 {
+                return;
+            }
+            let request = workload.borrow_mut().next(number);
+            let replies = client.record(request).await;
+            workload.borrow_mut().observe(number, &replies);
+            if replies.iter().any(Reply::is_failure) {
+                Sleep::span(world.clone(), client.rng.spread(BACKOFF_MS) * 1_000_000).await;
+            }
+        }
+    }
+}
+
+/// Returns the hosts that stop, join or leave during a run.
+fn transient_hosts(plan: &Plan) -> BTreeSet<usize> {
+    let stopping = plan.faults.iter().filter_map(|timed| match timed.fault {
+        Fault::Crash { host } | Fault::PowerOff { host } | Fault::Drain { host } => Some(host),
+        Fault::Order { order: Order::Leave { node } | Order::Replace { old: node, .. }, .. } => Some(node),
+        _ => None,
+    });
+    stopping.chain(plan.knobs.hosts..plan.knobs.machines()).collect()
+}
+
+/// Returns how far the clocks of two nodes can differ while clients work, if no clock is plainly wrong.
+fn clock_error_us(plan: &Plan) -> Option<u64> {
+    let is_steady =
+        |fault| !matches!(fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. });
+    let offset_ms = plan.knobs.wall_offset_ms.iter().map(|ms| ms.unsigned_abs()).max().unwrap_or(0);
+    // Wall clocks drift ten times as fast as monotonic ones.
+    let drift_ppm = 10 * plan.knobs.drift_ppm.iter().map(|ppm| ppm.unsigned_abs()).max().unwrap_or(0);
+    let error_us = 2 * (offset_ms * 1000 + drift_ppm * plan.knobs.length_ms / 1000);
+    // A node estimates the clocks of its peers from round trips, which faults can make arbitrarily slow.
+    let held_ms = |timed: &Timed| if let Fault::Hold { up_to_ms, .. } = timed.fault { up_to_ms } else { 0 };
+    let held_us = 1000 * plan.faults.iter().map(held_ms).max().unwrap_or(0);
+    let round_trip_us = 2 * (plan.knobs.net.latency_max_us() + held_us);
+    let is_known = offset_ms < 1000
+        && plan.knobs.net.straggler_permille == 0
+        && plan.faults.iter().all(|timed| is_steady(timed.fault))
+        && plan.knobs.redis.as_ref().is_some_and(|redis| redis.is_healthy);
+    is_known.then_some(error_us + round_trip_us)
+}
+
+/// The time within which the last messages of a round arrive, stragglers included.
+const RELEASE_MS: u64 = 1_000;
+/// The mean pause of a client after a failed request.
+const BACKOFF_MS: u64 = 80;
+/// How many requests each client sends in the healthy phase after faults, and within which time.
+const AFTERWARDS_REQUESTS: usize = 12;
+const AFTERWARDS_MS: u64 = 2_000;
+/// The longest that one of the last phases may take.
+const PHASE_NS: u64 = 600_000_000_000;

@@ -1,0 +1,406 @@
+//! The disk of one host: its durable rows, and a queue of batches that are not yet durable.
+//!
+//! The disk does everything bad that [`gramme_storage::Engine`] permits. A batch is durable only when its sync has
+//! ended. After a crash a random prefix of the waiting batches survives, each batch whole or not at all, and another
+//! prefix for each partition. Reads may or may not see waiting batches. After a failed sync, waiting batches may or
+//! may not survive, and the store takes no more writes. A full disk takes only as many bytes as its users free. Reads can
+//! fail. The disk can also break that contract: rows
+//! can be damaged, which a read notices, or disappear without a trace, and a lying disk loses synced rows when the
+//! power fails.
+//!
+//! In some runs the rows are in a log too, as with `storage.engine = "log"`. There a crash tears the files, and what the log
+//! finds in them afterwards survives.
+//!
+//! The disk has no clock: [`crate::world::engine`] and [`crate::world`] decide when a sync ends.
+
+mod crash;
+mod harm;
+
+use crate::world::net::Bites;
+use crate::world::rng::Rng;
+use bytes::Bytes;
+use gramme_core::Clock;
+use gramme_core::codec::decode_record;
+use gramme_node::rows::{self, KIND_DATA, KIND_HINT};
+use gramme_storage::log::BrittleLog;
+use gramme_storage::{Batch, Change, EngineError, Page, Scan, Stats};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use tokio::sync::oneshot;
+
+/// The usual latencies of the disks in one run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskProfile {
+    /// The mean time of a durable sync, in microseconds.
+    pub sync_us: u64,
+    pub read_waits_permille: u32,
+    /// The mean time that those reads wait, in microseconds.
+    pub read_us: u64,
+    /// Whether reads see batches that are not durable yet.
+    pub reads_see_waiting: bool,
+    /// Whether the rows are also in a log (`storage.engine = "log"`), which decides what a crash leaves of them.
+    #[serde(default)]
+    pub is_log: bool,
+    /// Whether the engine knows without a read that a row is absent, as `log` does from its index.
+    #[serde(default)]
+    pub has_index: bool,
+}
+
+/// The faults of one disk that are in effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// The factor by which reads and syncs take longer than usual.
+    pub slow: u32,
+    /// How many reads of a thousand fail.
+    pub read_errors_permille: u32,
+    pub next_sync_fails: bool,
+    /// How many bytes more than now the rows may take, if the disk is full.
+    pub room: Option<i64>,
+    /// How many commits of a thousand are refused because the disk is busy.
+    pub busy_permille: u32,
+    /// Whether the disk stalls, so that no sync and no read ends.
+    pub stalled: bool,
+    /// Whether every write fails.
+    pub read_only: bool,
+    /// Whether the disk lies: when the power fails, it loses rows that it had reported as durable.
+    pub lies: bool,
+}
+
+/// The channel through which a commit gets its result.
+pub type Answer = oneshot::Sender<Result<(), EngineError>>;
+
+/// Results that must be sent to their commits.
+pub type Due = Vec<(Answer, Result<(), EngineError>)>;
+
+pub struct Disk {
+    rng: Rng,
+    profile: DiskProfile,
+    /// The faults that are in effect.
+    pub condition: Condition,
+    rows: BTreeMap<Bytes, Bytes>,
+    /// The log with the same rows, if there is one, and its random numbers.
+    log: Option<BrittleLog>,
+    coins: Rng,
+    waiting: VecDeque<(Batch, Option<Answer>)>,
+    /// How many of the waiting batches the current sync includes.
+    syncing: usize,
+    poisoned: bool,
+    /// How many of the waiting batches are in the log although their sync has failed.
+    not_synced: Option<usize>,
+    /// Rows whose bytes fail their checksum.
+    rotten: BTreeSet<Bytes>,
+    /// Rows whose keys are garbled in the log, so that the next start may lose them.
+    garbled: BTreeSet<Bytes>,
+    /// For each row that changed while the disk lied, the row and its value before, oldest first.
+    lied: Vec<(Bytes, Option<Bytes>)>,
+    stats: Stats,
+    /// How often each kind of fault took effect.
+    pub bites: Bites,
+    /// The clock of everything that was ever durable here, by key; `None` if the run does not need it.
+    pub witness: Option<BTreeMap<Bytes, Clock>>,
+}
+
+impl Default for Condition {
+    fn default() -> Condition {
+        Condition {
+            slow: 1,
+            read_errors_permille: 0,
+            next_sync_fails: false,
+            room: None,
+            busy_permille: 0,
+            stalled: false,
+            read_only: false,
+            lies: false,
+        }
+    }
+}
+
+impl Disk {
+    pub fn new(seed: u64, host: usize, profile: DiskProfile) -> Disk {
+        Disk {
+            rng: Rng::stream(seed, "disk", host as u64),
+            log: profile.is_log.then(BrittleLog::begin),
+            coins: Rng::stream(seed, "log", host as u64),
+            profile,
+            condition: Condition::default(),
+            rows: BTreeMap::new(),
+            waiting: VecDeque::new(),
+            syncing: 0,
+            poisoned: false,
+            not_synced: None,
+            rotten: BTreeSet::new(),
+            garbled: BTreeSet::new(),
+            lied: Vec::new(),
+            stats: Stats::default(),
+            bites: Bites::new(),
+            witness: None,
+        }
+    }
+
+    /// Adds a batch to the queue. `Ok(Some(ns))` means that a sync begins, which ends in that many nanoseconds.
+    pub fn append(&mut self, batch: Batch, answer: Answer) -> Result<Option<u64>, EngineError> {
+        if self.poisoned {
+            return Err(EngineError::Poisoned("an earlier sync failed".to_string()));
+        }
+        if self.condition.read_only {
+            self.bite("fault: read-only");
+            self.poisoned = true;
+            return Err(EngineError::Poisoned("read-only file system".to_string()));
+        }
+        if self.condition.room.is_some_and(|room| self.growth(&batch) > room) {
+            self.bite("fault: full");
+            return Err(EngineError::Full);
+        }
+        if self.rng.chance(self.condition.busy_permille) {
+            self.bite("fault: busy");
+            return Err(EngineError::Busy);
+        }
+        self.waiting.push_back((batch, Some(answer)));
+        Ok(self.begin_sync())
+    }
+
+    /// Fills the disk, or makes room on it. A full disk may have a reserve left.
+    pub fn fill(&mut self, full: bool) {
+        let reserve = self.coins.pick(&[0, SHORT_BYTES / 10, SHORT_BYTES - 1]);
+        self.condition.room = full.then_some(reserve);
+    }
+
+    /// Whether callers should write only what makes room.
+    pub fn is_short_of_room(&self) -> bool {
+        self.condition.room.is_some_and(|room| room < SHORT_BYTES)
+    }
+
+    /// Returns how many bytes more the rows take after a batch.
+    fn growth(&self, batch: &Batch) -> i64 {
+        let held = |key: &Bytes| self.rows.get(key).map_or(0, |value| (key.len() + value.len()) as i64);
+        let of = |change: &Change| match change {
+            Change::Set(key, value) => (key.len() + value.len()) as i64 - held(key),
+            Change::Remove(key) => -held(key),
+        };
+        batch.changes.iter().map(of).sum()
+    }
+
+    /// Ends the current sync: its batches are durable, or the sync has failed. Returns the results for the waiting
+    /// commits and, if another sync begins, in how many nanoseconds that one ends.
+    pub fn end_sync(&mut self) -> (Due, Option<u64>) {
+        if self.condition.stalled {
+            self.bite("fault: stall");
+            return (Vec::new(), Some(STALL_NS));
+        }
+        let count = std::mem::take(&mut self.syncing);
+        if std::mem::take(&mut self.condition.next_sync_fails) {
+            self.poisoned = true;
+            self.bite("fault: sync error");
+            if let Some(log) = &mut self.log {
+                log.append(&self.waiting.iter().take(count).map(|(batch, _)| batch).collect::<Vec<_>>());
+                log.fail_sync();
+                self.not_synced = Some(count);
+            }
+            let failed = self.waiting.iter_mut().filter_map(|(_, answer)| answer.take());
+            let told =
+                failed.map(|answer| (answer, Err(EngineError::Poisoned("the sync failed".to_string()))));
+            return (told.collect(), None);
+        }
+        let mut told = Vec::with_capacity(count);
+        if !self.condition.lies {
+            self.lied.clear();
+        }
+        let done: Vec<_> = self.waiting.drain(..count.min(self.waiting.len())).collect();
+        if let Some(log) = &mut self.log {
+            log.append(&done.iter().map(|(batch, _)| batch).collect::<Vec<_>>());
+            log.sync();
+            if self.coins.chance(CLEANS_PERMILLE) {
+                log.clean();
+            }
+        }
+        for (batch, answer) in done {
+            if self.condition.lies {
+                let before = batch.changes.iter().map(|change| change.key());
+                self.lied.extend(before.map(|key| (key.clone(), self.rows.get(key).cloned())));
+            }
+            self.store(&batch);
+            told.extend(answer.map(|answer| (answer, Ok(()))));
+        }
+        self.stats.batches += count as u64;
+        self.stats.syncs += 1;
+        (told, self.begin_sync())
+    }
+
+    /// Returns a value as a reader sees it.
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.read_error("a row")?;
+        self.look_up(key)
+    }
+
+    /// Whether the engine can say from memory that there is no such row.
+    pub fn knows_absent(&self, key: &[u8]) -> bool {
+        self.profile.has_index && matches!(self.look_up(key), Ok(None))
+    }
+
+    fn look_up(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if self.profile.reads_see_waiting {
+            let newest = self.waiting.iter().rev().flat_map(|(batch, _)| batch.changes.iter().rev());
+            for change in newest {
+                if change.key() == key {
+                    return Ok(match change {
+                        Change::Set(_, value) => Some(value.clone()),
+                        Change::Remove(_) => None,
+                    });
+                }
+            }
+        }
+        if self.rotten.contains(key) {
+            return Err(EngineError::Corrupt("a rotten row".to_string()));
+        }
+        Ok(self.rows.get(key).cloned())
+    }
+
+    /// Returns a page as a reader sees it.
+    pub fn scan(&mut self, scan: &Scan) -> Result<Page, EngineError> {
+        self.read_error("a page")?;
+        let mut page = Page::default();
+        let mut page_bytes = 0;
+        for (key, value) in self.shown(&scan.prefix) {
+            if scan.after.as_ref().is_some_and(|after| key <= *after) {
+                continue;
+            }
+            if self.rotten.contains(&key) {
+                page.damaged = true;
+                continue;
+            }
+            if !page.rows.is_empty() && (page.rows.len() >= scan.rows_max || page_bytes >= scan.bytes_max) {
+                page.more = true;
+                break;
+            }
+            page_bytes += key.len() + value.len();
+            page.rows.push((key, value));
+        }
+        Ok(page)
+    }
+
+    /// Returns how long the next read takes, in nanoseconds, or `None` if it takes no time. Also returns whether the
+    /// read shows the state at its beginning rather than at its end.
+    pub fn read_wait(&mut self) -> (Option<u64>, bool) {
+        if self.condition.stalled {
+            self.bite("fault: stall");
+            return (Some(STALL_NS), false);
+        }
+        let waits = self.rng.chance(self.profile.read_waits_permille) || self.condition.slow > 1;
+        if self.condition.slow > 1 {
+            self.bite("fault: slow disk");
+        }
+        let ns = self.rng.spread(self.profile.read_us.max(1)) * 1000 * u64::from(self.condition.slow);
+        (waits.then_some(ns), self.rng.chance(500))
+    }
+
+    /// Returns the rows that fail their checksums.
+    pub fn rotten(&self) -> &BTreeSet<Bytes> {
+        &self.rotten
+    }
+
+    /// Returns the durable rows, for the checkers.
+    pub fn rows(&self) -> &BTreeMap<Bytes, Bytes> {
+        &self.rows
+    }
+
+    /// Whether no batch waits for a sync.
+    pub fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Returns the figures that an engine reports.
+    pub fn stats(&self) -> Stats {
+        let stored = self.rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        Stats { stored_bytes: stored, ..self.stats }
+    }
+
+    fn begin_sync(&mut self) -> Option<u64> {
+        if self.syncing > 0 || self.waiting.is_empty() {
+            return None;
+        }
+        self.syncing = self.waiting.len();
+        if self.condition.slow > 1 {
+            self.bite("fault: slow disk");
+        }
+        Some(self.rng.spread(self.profile.sync_us.max(1)) * 1000 * u64::from(self.condition.slow))
+    }
+
+    fn read_error(&mut self, what: &str) -> Result<(), EngineError> {
+        if !self.rng.chance(self.condition.read_errors_permille) {
+            return Ok(());
+        }
+        self.bite("fault: read error");
+        Err(EngineError::Io(format!("input/output error in {what}")))
+    }
+
+    fn store(&mut self, batch: &Batch) {
+        let growth = self.growth(batch);
+        self.condition.room = self.condition.room.map(|room| room - growth);
+        for change in &batch.changes {
+            self.rotten.remove(change.key());
+            self.garbled.remove(change.key());
+            apply_one(&mut self.rows, change);
+        }
+        self.see(batch);
+    }
+
+    /// Adds the clocks of records that have just become durable to the witness.
+    fn see(&mut self, batch: &Batch) {
+        let Some(witness) = &mut self.witness else { return };
+        for change in &batch.changes {
+            let Change::Set(row, value) = change else { continue };
+            let record = match row.get(2) {
+                Some(&KIND_DATA) => decode_record(value).ok(),
+                Some(&KIND_HINT) => rows::decode_hint(value).ok().map(|(_, record, _)| record),
+                _ => None,
+            };
+            if let Some(record) = record {
+                witness.entry(rows::rest(row)).or_default().join(&record.clock);
+            }
+        }
+    }
+
+    fn bite(&mut self, what: &'static str) {
+        *self.bites.entry(what).or_default() += 1;
+    }
+
+    fn shown(&self, prefix: &Bytes) -> BTreeMap<Bytes, Bytes> {
+        let safe = self.rows.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix));
+        let mut rows: BTreeMap<Bytes, Bytes> =
+            safe.map(|(key, value)| (key.clone(), value.clone())).collect();
+        for change in self.waiting.iter().flat_map(|(batch, _)| &batch.changes) {
+            if self.profile.reads_see_waiting && change.key().starts_with(prefix) {
+                apply_one(&mut rows, change);
+            }
+        }
+        rows
+    }
+}
+
+/// A full disk takes everything again once it has room for this many bytes.
+const SHORT_BYTES: i64 = 2000;
+/// After how many syncs of a thousand the cleaner of a log takes a step.
+const CLEANS_PERMILLE: u32 = 300;
+/// The time after which a sync or a read of a stalled disk tries again.
+const STALL_NS: u64 = 250_000_000;
+
+fn apply_one(rows: &mut BTreeMap<Bytes, Bytes>, change: &Change) {
+    match change {
+        Change::Set(key, value) => {
+            rows.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        }
+        Change::Remove(key) => {
+            rows.remove(key);
+        }
+    }
+}
+
+fn partition_of(key: &[u8]) -> u16 {
+    match key {
+        [high, low, ..] => u16::from_be_bytes([*high, *low]),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,89 @@
+//! [`SimEngine`]: the storage trait over a simulated [`Disk`](crate::world::disk::Disk), from one start of a host to its end.
+//! After that end it refuses every call, and changes nothing.
+
+use crate::world::World;
+use crate::world::executor::Owner;
+use crate::world::timer::Sleep;
+use bytes::Bytes;
+use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats};
+use std::future::Future;
+use std::rc::Rc;
+use tokio::sync::oneshot;
+
+/// The storage engine of one host.
+#[derive(Clone)]
+pub struct SimEngine {
+    world: Rc<World>,
+    host: usize,
+    boot: u32,
+}
+
+impl SimEngine {
+    /// Returns the engine for a host that has just started.
+    pub fn new(world: Rc<World>, host: usize, boot: u32) -> SimEngine {
+        SimEngine { world, host, boot }
+    }
+
+    fn is_closed(&self) -> bool {
+        !self.world.is_alive(Owner::Host { host: self.host, boot: self.boot })
+    }
+
+    fn append(&self, batch: Batch) -> Result<oneshot::Receiver<Result<(), EngineError>>, EngineError> {
+        if self.is_closed() {
+            return Err(EngineError::Closed);
+        }
+        let (answer, asked) = oneshot::channel();
+        if let Some(delay) = self.world.with_disk(self.host, |disk| disk.append(batch, answer))? {
+            self.world.sync_ends(delay, self.host, self.boot);
+        }
+        Ok(asked)
+    }
+
+    async fn read<T>(
+        &self,
+        read: impl Fn(&mut crate::world::disk::Disk) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        if self.is_closed() {
+            return Err(EngineError::Closed);
+        }
+        let (wait, is_early) = self.world.with_disk(self.host, |disk| disk.read_wait());
+        let Some(wait) = wait else { return self.world.with_disk(self.host, &read) };
+        let early = is_early.then(|| self.world.with_disk(self.host, &read));
+        Sleep::span(self.world.clone(), wait).await;
+        while self.world.with_disk(self.host, |disk| disk.condition.stalled) {
+            let (wait, _) = self.world.with_disk(self.host, |disk| disk.read_wait());
+            Sleep::span(self.world.clone(), wait.unwrap_or_default()).await;
+        }
+        match early {
+            Some(found) => found,
+            None => self.world.with_disk(self.host, &read),
+        }
+    }
+}
+
+impl Engine for SimEngine {
+    async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.read(|disk| disk.get(key)).await
+    }
+
+    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        (!self.is_closed() && self.world.with_disk(self.host, |disk| disk.knows_absent(key))).then_some(None)
+    }
+
+    fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
+        let asked = self.append(batch);
+        async move { asked?.await.unwrap_or(Err(EngineError::Closed)) }
+    }
+
+    async fn scan(&self, scan: Scan) -> Result<Page, EngineError> {
+        self.read(|disk| disk.scan(&scan)).await
+    }
+
+    fn is_short_of_room(&self) -> bool {
+        self.world.with_disk(self.host, |disk| disk.is_short_of_room())
+    }
+
+    fn stats(&self) -> Stats {
+        self.world.with_disk(self.host, |disk| disk.stats())
+    }
+}

@@ -1,0 +1,461 @@
+//! The network between hosts. It decides what happens to each frame, and which connections each host believes to be
+//! open.
+//!
+//! It is worse than TCP: frames of one connection are lost, doubled and reordered, and a cut link gives no error. Each
+//! side has its own *view* of a connection, and after a cut or a crash the two views may differ for seconds. Three
+//! properties of real connections hold: each connection has a new number, a receiver gets nothing from a connection
+//! that it has given up, and a new connection ends the old one.
+//!
+//! This module only decides what happens and when; [`crate::world`] carries it out.
+
+use crate::world::rng::Rng;
+use serde::{Deserialize, Serialize};
+
+/// The usual latencies of the network in one run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetProfile {
+    /// The shortest latency of a frame, in microseconds.
+    pub base_us: u64,
+    /// The mean of the random latency on top of that, in microseconds.
+    pub jitter_us: u64,
+    /// How many frames of a thousand are late by up to `STRAGGLER_US`.
+    pub straggler_permille: u32,
+    /// Whether the peers of a killed process get all its frames before they notice its end, as over TCP.
+    #[serde(default)]
+    pub closes_in_order: bool,
+}
+
+impl NetProfile {
+    /// Returns the longest latency of a frame that is no straggler, in microseconds.
+    pub fn latency_max_us(&self) -> u64 {
+        self.base_us + 4 * self.jitter_us.max(1)
+    }
+}
+
+/// The faults of the whole network that are in effect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Weather {
+    /// How many frames of a thousand are lost.
+    pub loss_permille: u32,
+    /// How many frames of a thousand arrive twice.
+    pub duplicate_permille: u32,
+    /// How many frames of a thousand are held back.
+    pub held_permille: u32,
+    /// The longest time for which a frame is held back, in milliseconds.
+    pub held_ms: u64,
+    /// How many frames of a thousand find the sender's queue full.
+    pub refused_permille: u32,
+    /// How many times the usual latency is added to every frame.
+    pub slower_by: u32,
+}
+
+/// How often each kind of fault took effect, by the names of [`crate::workload::nemesis::Fault::kind`].
+pub type Bites = std::collections::BTreeMap<&'static str, u64>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Flight {
+    /// The host that sent the frame.
+    pub from: usize,
+    /// The host that gets the frame.
+    pub to: usize,
+    pub connection: u64,
+}
+
+/// An event that the network schedules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Later {
+    /// `host` notices that its connection to `peer` has ended.
+    Notice {
+        host: usize,
+        /// The other end of the connection.
+        peer: usize,
+        number: u64,
+    },
+    /// Two hosts try to connect.
+    Dial(usize, usize),
+}
+
+/// A message from the network to a host, without delay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Told {
+    /// `host` has a connection to `peer`.
+    Up(usize, usize),
+    /// `host` has no connection to `peer` any more.
+    Down(usize, usize),
+    /// `peer` refused the connection because `host` was removed from the ring.
+    Refused(usize, usize),
+}
+
+/// What the world must do after a decision of the network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Consequences {
+    /// The messages to hosts, in order.
+    pub told: Vec<Told>,
+    /// The events to schedule, each with its delay in nanoseconds.
+    pub later: Vec<(u64, Later)>,
+}
+
+/// The state of the network.
+pub struct Net {
+    rng: Rng,
+    profile: NetProfile,
+    weather: Weather,
+    hosts: usize,
+    pairs: Vec<Pair>,
+    cut: Vec<bool>,
+    /// For each pair of hosts, whether the first refuses connections with the second.
+    shut: Vec<bool>,
+    slow: Vec<u32>,
+    connections: u64,
+    /// How often each kind of fault took effect.
+    pub bites: Bites,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Pair {
+    number: u64,
+    /// Whether the host with the lower number, and the one with the higher number, believe the connection to be open.
+    believed: [bool; 2],
+    dialling: bool,
+}
+
+impl Net {
+    /// Returns a network without faults and without connections.
+    pub fn new(seed: u64, hosts: usize, profile: NetProfile) -> Net {
+        Net {
+            rng: Rng::stream(seed, "net", 0),
+            profile,
+            weather: Weather::default(),
+            hosts,
+            pairs: vec![Pair::default(); hosts * hosts],
+            cut: vec![false; hosts * hosts],
+            shut: vec![false; hosts * hosts],
+            slow: vec![1; hosts],
+            connections: 0,
+            bites: Bites::new(),
+        }
+    }
+
+    /// Decides what happens to a frame. Returns its connection, and for each copy the delay in nanoseconds after which
+    /// it arrives; `None` if the frame does not leave the sender.
+    pub fn send(&mut self, from: usize, to: usize) -> Option<(u64, Vec<u64>)> {
+        let pair = self.pairs[self.pair(from, to)];
+        let refused = self.rng.chance(self.weather.refused_permille);
+        if refused {
+            self.bite("fault: queue full");
+        }
+        if from == to || refused || !pair.believed[side(from, to)] {
+            return None;
+        }
+        let mut arrivals = Vec::with_capacity(1);
+        if self.is_cut(from, to) {
+            self.bite("fault: cut");
+        } else if self.rng.chance(self.weather.loss_permille) {
+            self.bite("fault: loss");
+        } else {
+            arrivals.push(self.delay(from, to));
+        }
+        if !arrivals.is_empty() && self.rng.chance(self.weather.duplicate_permille) {
+            self.bite("fault: duplicate");
+            let echo = self.rng.pick(&[0, 0, 1, 20]) * 1_000_000;
+            arrivals.push(self.delay(from, to) + echo);
+        }
+        if self.weather.held_permille > 0 && self.rng.chance(self.weather.held_permille) {
+            self.bite("fault: held back");
+            let held = self.rng.below(self.weather.held_ms.max(1)) * 1_000_000;
+            arrivals.last_mut().into_iter().for_each(|arrival| *arrival += held);
+        }
+        Some((pair.number, arrivals))
+    }
+
+    /// Returns whether the receiver gets a frame that has arrived. If the receiver has given up the connection, the
+    /// sender is told later that the connection has ended.
+    pub fn arrive(&mut self, flight: Flight) -> (bool, Consequences) {
+        let Flight { from, to, connection } = flight;
+        let mut consequences = Consequences::default();
+        if self.is_cut(from, to) {
+            self.bite("fault: cut");
+            return (false, consequences);
+        }
+        let pair = self.pairs[self.pair(from, to)];
+        let known = pair.number == connection && pair.believed[side(to, from)];
+        let refutable = pair.number == connection && pair.believed[side(from, to)];
+        if !known && refutable && !self.is_cut(to, from) {
+            let delay = self.delay(to, from);
+            consequences.later.push((delay, Later::Notice { host: from, peer: to, number: connection }));
+        }
+        (known, consequences)
+    }
+
+    /// Makes `host` notice that its connection to `peer` has ended, unless a newer one is open.
+    pub fn notice(&mut self, host: usize, peer: usize, number: u64) -> Consequences {
+        let mut consequences = Consequences::default();
+        let at = self.pair(host, peer);
+        let pair = self.pairs[at];
+        if pair.number != number || !pair.believed[side(host, peer)] {
+            return consequences;
+        }
+        self.pairs[at].believed[side(host, peer)] = false;
+        consequences.told.push(Told::Down(host, peer));
+        if pair.believed[side(peer, host)] && !self.is_cut(host, peer) {
+            let delay = self.delay(host, peer);
+            consequences.later.push((delay, Later::Notice { host: peer, peer: host, number }));
+        }
+        self.redial(host, peer, &mut consequences);
+        consequences
+    }
+
+    /// Tries to connect two hosts; `able` says whether both are running.
+    pub fn dial(&mut self, a: usize, b: usize, able: bool) -> Consequences {
+        let mut consequences = Consequences::default();
+        let at = self.pair(a, b);
+        self.pairs[at].dialling = false;
+        let pair = self.pairs[at];
+        if pair.believed == [true, true] {
+            return consequences;
+        }
+        if self.is_shut(a, b) {
+            let hears = |&(host, peer): &(usize, usize)| self.shut[peer * self.hosts + host];
+            let refused = [(a, b), (b, a)].into_iter().filter(hears);
+            consequences.told.extend(refused.map(|(host, peer)| Told::Refused(host, peer)));
+            return consequences;
+        }
+        let is_cut = self.is_cut(a, b) || self.is_cut(b, a);
+        if is_cut {
+            self.bite("fault: cut");
+        }
+        if !able || is_cut {
+            self.redial(a, b, &mut consequences);
+            return consequences;
+        }
+        for (host, peer) in [(a, b), (b, a)] {
+            if pair.believed[side(host, peer)] {
+                consequences.told.push(Told::Down(host, peer));
+            }
+        }
+        self.connections += 1;
+        self.pairs[at] = Pair { number: self.connections, believed: [true, true], dialling: false };
+        consequences.told.extend([Told::Up(a, b), Told::Up(b, a)]);
+        consequences
+    }
+
+    /// Ends an attempt to connect because one of the hosts is down. That host connects when it starts.
+    pub fn hang_up(&mut self, a: usize, b: usize) {
+        let at = self.pair(a, b);
+        self.pairs[at].dialling = false;
+    }
+
+    /// Makes a host refuse connections with these peers, and with no others.
+    pub fn shut_out(&mut self, host: usize, others: &[usize]) -> Consequences {
+        let mut consequences = Consequences::default();
+        for peer in (0..self.hosts).filter(|&peer| peer != host) {
+            let shuts = others.contains(&peer);
+            let before = std::mem::replace(&mut self.shut[host * self.hosts + peer], shuts);
+            let at = self.pair(host, peer);
+            if shuts && self.pairs[at].believed[side(host, peer)] {
+                let number = self.pairs[at].number;
+                let noticed = self.notice(host, peer, number);
+                consequences.told.extend(noticed.told);
+                consequences.later.extend(noticed.later);
+            } else if before && !shuts {
+                self.redial(host, peer, &mut consequences);
+            }
+        }
+        consequences
+    }
+
+    fn is_shut(&self, a: usize, b: usize) -> bool {
+        self.shut[a * self.hosts + b] || self.shut[b * self.hosts + a]
+    }
+
+    /// Makes a host that has just started connect to every other host.
+    pub fn started(&mut self, host: usize) -> Consequences {
+        let mut consequences = Consequences::default();
+        // Refuses nobody at first, because a restarted process has yet to learn which peers it must refuse.
+        for peer in 0..self.hosts {
+            self.shut[host * self.hosts + peer] = false;
+        }
+        for peer in (0..self.hosts).filter(|&peer| peer != host) {
+            self.redial(host, peer, &mut consequences);
+        }
+        consequences
+    }
+
+    /// Ends the connections of a host that stopped. If its operating system still runs, it resets them; if the power
+    /// failed, peers notice only that the host is silent.
+    pub fn stopped(&mut self, host: usize, silently: bool) -> Consequences {
+        let mut consequences = Consequences::default();
+        for peer in (0..self.hosts).filter(|&peer| peer != host) {
+            let at = self.pair(host, peer);
+            self.pairs[at].believed[side(host, peer)] = false;
+            let Pair { number, believed, .. } = self.pairs[at];
+            if believed[side(peer, host)] {
+                let heard = !silently && !self.is_cut(host, peer);
+                let mut delay = if heard { self.delay(host, peer) } else { self.silence() };
+                if self.profile.closes_in_order {
+                    delay = delay.max(self.profile.latency_max_us() * 1000 + 1);
+                }
+                consequences.later.push((delay, Later::Notice { host: peer, peer: host, number }));
+            }
+        }
+        consequences
+    }
+
+    /// Stops all frames from one host to another until [`Net::mend`]. Each of the two may or may not notice it.
+    pub fn cut(&mut self, from: usize, to: usize) -> Consequences {
+        let mut consequences = Consequences::default();
+        if from == to || std::mem::replace(&mut self.cut[from * self.hosts + to], true) {
+            return consequences;
+        }
+        let number = self.pairs[self.pair(from, to)].number;
+        for (host, peer) in [(from, to), (to, from)] {
+            if self.rng.chance(500) {
+                let delay = self.silence();
+                consequences.later.push((delay, Later::Notice { host, peer, number }));
+            }
+        }
+        consequences
+    }
+
+    /// Ends a cut.
+    pub fn mend(&mut self, from: usize, to: usize) {
+        self.cut[from * self.hosts + to] = false;
+    }
+
+    /// Ends every cut, and all other faults of the network.
+    pub fn mend_all(&mut self) {
+        self.cut.fill(false);
+        self.slow.fill(1);
+        self.weather = Weather::default();
+    }
+
+    /// Lets no further frame be late.
+    pub fn end_stragglers(&mut self) {
+        self.profile.straggler_permille = 0;
+    }
+
+    /// Changes the faults of the whole network.
+    pub fn set_weather(&mut self, change: impl FnOnce(&mut Weather)) {
+        change(&mut self.weather);
+    }
+
+    pub fn weather(&self) -> Weather {
+        self.weather
+    }
+
+    /// Makes frames from and to a host take `factor` times as long.
+    pub fn set_slow(&mut self, host: usize, factor: u32) {
+        self.slow[host] = factor.max(1);
+    }
+
+    /// Draws the latency from one host to another, in nanoseconds.
+    pub fn delay(&mut self, from: usize, to: usize) -> u64 {
+        let mut us = self.profile.base_us + self.rng.spread(self.profile.jitter_us.max(1));
+        if self.rng.chance(self.profile.straggler_permille) {
+            us += self.rng.below(STRAGGLER_US);
+        }
+        let slow = self.slow[from].max(self.slow[to]);
+        if slow > 1 {
+            self.bite("fault: slow node");
+        }
+        if self.weather.slower_by > 0 {
+            self.bite("fault: slow network");
+        }
+        us * 1000 * u64::from(slow) * u64::from(1 + self.weather.slower_by)
+    }
+
+    fn bite(&mut self, what: &'static str) {
+        *self.bites.entry(what).or_default() += 1;
+    }
+
+    fn redial(&mut self, a: usize, b: usize, consequences: &mut Consequences) {
+        let at = self.pair(a, b);
+        if !std::mem::replace(&mut self.pairs[at].dialling, true) {
+            let delay = self.rng.between(5_000_000, 150_000_000);
+            consequences.later.push((delay, Later::Dial(a, b)));
+        }
+    }
+
+    /// Whether frames pass between two hosts in both directions.
+    pub fn is_open(&self, a: usize, b: usize) -> bool {
+        !self.is_cut(a, b) && !self.is_cut(b, a)
+    }
+
+    fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.cut[from * self.hosts + to]
+    }
+
+    fn pair(&self, a: usize, b: usize) -> usize {
+        a.min(b) * self.hosts + a.max(b)
+    }
+
+    /// Draws how long a host waits for a silent peer before it gives up the connection, in nanoseconds.
+    fn silence(&mut self) -> u64 {
+        self.rng.between(200_000_000, 4_000_000_000)
+    }
+}
+
+/// Returns the index of `host` in the two views of a pair: 0 for the lower number.
+fn side(host: usize, peer: usize) -> usize {
+    usize::from(host > peer)
+}
+
+/// The most by which a straggler is late, in microseconds. It is longer than most deadlines.
+const STRAGGLER_US: u64 = 700_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn net() -> Net {
+        Net::new(
+            1,
+            3,
+            NetProfile { base_us: 100, jitter_us: 50, straggler_permille: 0, closes_in_order: false },
+        )
+    }
+
+    #[test]
+    fn without_a_connection_nothing_leaves() {
+        let mut net = net();
+        assert_eq!(net.send(0, 1), None);
+        assert_eq!(net.dial(0, 1, true).told, [Told::Up(0, 1), Told::Up(1, 0)]);
+        assert!(net.send(0, 1).is_some_and(|(_, arrivals)| arrivals.len() == 1));
+        assert_eq!(net.send(0, 2), None);
+    }
+
+    #[test]
+    fn a_cut_is_silent_and_one_way() {
+        let mut net = net();
+        net.dial(0, 1, true);
+        net.cut(0, 1);
+        assert!(net.send(0, 1).is_some_and(|(_, arrivals)| arrivals.is_empty()), "it left and never arrives");
+        assert!(net.send(1, 0).is_some_and(|(_, arrivals)| arrivals.len() == 1));
+        net.mend(0, 1);
+        assert!(net.send(0, 1).is_some_and(|(_, arrivals)| arrivals.len() == 1));
+    }
+
+    #[test]
+    fn what_arrives_on_a_connection_that_the_receiver_gave_up_is_refused() {
+        let mut net = net();
+        net.dial(0, 1, true);
+        let (connection, _) = net.send(0, 1).expect("it stands");
+        assert_eq!(net.notice(1, 0, connection).told, [Told::Down(1, 0)]);
+        let (delivered, consequences) = net.arrive(Flight { from: 0, to: 1, connection });
+        assert!(!delivered);
+        let heard = Later::Notice { host: 0, peer: 1, number: connection };
+        assert!(consequences.later.iter().any(|(_, later)| *later == heard), "the sender hears of it");
+    }
+
+    #[test]
+    fn a_new_connection_ends_the_old_one_and_has_a_new_number() {
+        let mut net = net();
+        net.dial(0, 1, true);
+        let (old, _) = net.send(0, 1).expect("it stands");
+        net.stopped(1, true);
+        assert_eq!(net.dial(0, 1, true).told, [Told::Down(0, 1), Told::Up(0, 1), Told::Up(1, 0)]);
+        let (new, _) = net.send(0, 1).expect("it stands");
+        assert_ne!(old, new);
+        assert!(!net.arrive(Flight { from: 0, to: 1, connection: old }).0);
+    }
+}
