@@ -1,10 +1,10 @@
 //! The commands of the command line.
 
-use crate::failure::Failure;
-use crate::{
-    backup, bench, bucket, chaos, cluster, completions, config, convert, del, dev, doctor, export, get,
-    import, ls, put, repair, ring, server, status, top, transfers, user, version,
-};
+use crate::data::{bucket, del, export, get, import, ls, put};
+use crate::node::{config, convert, server};
+use crate::ops::{bench, doctor, repair, ring, status, top, transfers, user};
+use crate::support::failure::Failure;
+use crate::{backup, chaos, cluster, completions, dev, version};
 use clap::{Parser, Subcommand};
 
 /// A leaderless, always-writeable key-value store.

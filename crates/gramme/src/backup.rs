@@ -16,7 +16,7 @@ mod verify;
 
 pub(crate) use restore::{Restore, retryable};
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use clap::{Args, Subcommand};
 use gramme_client::Client;
 use manifest::{Manifest, Shelf};

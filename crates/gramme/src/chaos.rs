@@ -24,8 +24,8 @@ mod settle;
 mod test_cluster;
 mod verdict;
 
-use crate::failure::Failure;
-use crate::nodes::runtime;
+use crate::support::failure::Failure;
+use crate::support::nodes::runtime;
 use clap::{Args, ValueEnum};
 use faults::{Fault, Times};
 use report::Round;
@@ -91,7 +91,7 @@ pub(crate) struct Chaos {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// The directory of the cluster [default: a new one, which is removed if all went well]
-    #[arg(long, value_name = "DIR", value_parser = crate::paths::whole())]
+    #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
     dir: Option<PathBuf>,
     /// Print the figures as JSON
     #[arg(long)]

@@ -11,7 +11,7 @@ mod show;
 mod stage;
 mod upgrade;
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use cert::Cert;
 use clap::{Args, Subcommand};
 use commit::{Commit, ForceCommit};

@@ -2,8 +2,8 @@
 //! pages here, since both are made of the definitions of the commands.
 
 use crate::arguments::Arguments;
-use crate::failure::Failure;
-use crate::output::print_value;
+use crate::support::failure::Failure;
+use crate::support::output::print_value;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ pub(crate) struct Completions {
     #[arg(required_unless_present = "manual", ignore_case = true)]
     shell: Option<Shell>,
     /// Write a manual page for each command into this directory
-    #[arg(long, value_name = "DIR", conflicts_with = "shell", value_parser = crate::paths::whole())]
+    #[arg(long, value_name = "DIR", conflicts_with = "shell", value_parser = crate::support::paths::whole())]
     manual: Option<PathBuf>,
 }
 

@@ -16,8 +16,8 @@ pub(crate) mod process;
 pub(crate) mod ready;
 mod supervisor;
 
-use crate::failure::Failure;
-use crate::nodes::runtime;
+use crate::support::failure::Failure;
+use crate::support::nodes::runtime;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -52,7 +52,7 @@ struct Start {
 #[derive(Args, Clone, Debug)]
 struct Place {
     /// The cluster's directory
-    #[arg(long, global = true, value_name = "DIR", default_value = "gramme-dev", value_parser = crate::paths::whole())]
+    #[arg(long, global = true, value_name = "DIR", default_value = "gramme-dev", value_parser = crate::support::paths::whole())]
     dir: PathBuf,
     /// Print JSON: one object when the cluster is ready, one for each event
     #[arg(long, global = true)]

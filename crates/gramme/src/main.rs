@@ -1,52 +1,28 @@
 //! The only program of Gramme. It runs a node or a local cluster, and has the commands for any cluster.
 //!
-//! Each command has its own file, first its arguments and then what it does. All commands share [`failure`] (one clear
-//! sentence and an exit code), [`nodes`] (how to find the cluster) and [`output`]. The code of a node is in
+//! Each command has its own file, first its arguments and then what it does. All commands share [`support::failure`] (one clear
+//! sentence and an exit code), [`support::nodes`] (how to find the cluster) and [`support::output`]. The code of a node is in
 //! `gramme-server`, and the client in `gramme-client`.
 #![forbid(unsafe_code)]
 
 mod arguments;
 mod backup;
-mod bench;
-mod bucket;
-mod changing;
 mod chaos;
-mod clock;
 mod cluster;
 mod completions;
-mod config;
-mod convert;
-mod del;
+mod data;
 mod dev;
-mod doctor;
-mod export;
-mod failure;
-mod get;
-mod import;
-mod keys;
-mod ls;
-mod nodes;
-mod output;
-mod paths;
-mod progress;
-mod put;
-mod repair;
-mod resp_client;
-mod ring;
-mod rows;
-mod server;
-mod status;
-mod tls;
-mod top;
-mod transfers;
-mod user;
-mod verbs;
+mod node;
+mod ops;
+mod support;
 mod version;
 
 use arguments::Arguments;
 use clap::{CommandFactory, FromArgMatches};
 use gramme_alloc as _; // sets the allocator
 use std::process::ExitCode;
+use support::paths;
+use support::verbs;
 
 fn main() -> ExitCode {
     let command = paths::check_all(Arguments::command());

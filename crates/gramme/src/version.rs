@@ -1,7 +1,7 @@
 //! `gramme version`: prints the version.
 
-use crate::failure::Failure;
-use crate::output::{print_json, print_line};
+use crate::support::failure::Failure;
+use crate::support::output::{print_json, print_line};
 use clap::Args;
 use serde_json::json;
 

@@ -2,10 +2,10 @@
 
 use super::manifest::{FORMAT, Manifest, Part, Shelf, UsersFile, write_durably};
 use super::{users, verify};
-use crate::failure::Failure;
-use crate::nodes::Nodes;
-use crate::output::{counted, grouped, print_json, print_line};
-use crate::progress::Progress;
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{counted, grouped, print_json, print_line};
+use crate::support::progress::Progress;
 use clap::Args;
 use gramme_client::{Client, Records};
 use gramme_core::backup::{Head, Rows, encode_head, file_checksum};

@@ -3,8 +3,8 @@
 
 use super::manifest::{Manifest, Shelf};
 use super::nothing_in;
-use crate::failure::Failure;
-use crate::output::{counted, grouped, lines, print_json, print_line, remark, table};
+use crate::support::failure::Failure;
+use crate::support::output::{counted, grouped, lines, print_json, print_line, remark, table};
 use clap::Args;
 use serde_json::json;
 use std::path::PathBuf;

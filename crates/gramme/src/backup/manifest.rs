@@ -1,6 +1,6 @@
 //! The manifest of a backup, and the directory that holds the backups. `docs/format/backup.md` describes both.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::io::ErrorKind;

@@ -4,9 +4,9 @@
 //! before it restores any record, and waits until every node asks for a token. So what was guarded never stands open.
 
 use super::manifest::{Manifest, Shelf, UsersFile, write_durably};
-use crate::failure::Failure;
-use crate::nodes::Nodes;
-use crate::output::counted;
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::counted;
 use gramme_client::{Client, Kind};
 use gramme_core::backup::file_checksum;
 use serde::{Deserialize, Serialize};

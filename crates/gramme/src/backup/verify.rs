@@ -3,9 +3,9 @@
 
 use super::manifest::{Manifest, Part, Shelf};
 use super::{Which, users};
-use crate::failure::Failure;
-use crate::output::{counted, print_json, print_line};
-use crate::progress::Progress;
+use crate::support::failure::Failure;
+use crate::support::output::{counted, print_json, print_line};
+use crate::support::progress::Progress;
 use bytes::Bytes;
 use clap::Args;
 use gramme_core::Key;

@@ -2,7 +2,7 @@
 //! that were acknowledged and these together with those that stayed without an answer.
 
 use super::load::{Rng, place};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use gramme_check::{Key, Promise, Violation};
 use gramme_client::{Client, Got, RequestId, Write};
 use gramme_core::Outcome;

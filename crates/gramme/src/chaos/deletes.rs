@@ -8,8 +8,8 @@
 use super::foreground::{Foreground, Took, each_key};
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
-use crate::failure::Failure;
-use crate::output::{counted, grouped, print_json, print_line};
+use crate::support::failure::Failure;
+use crate::support::output::{counted, grouped, print_json, print_line};
 use gramme_client::{Client, Options, Write};
 use serde_json::{Value as Json, json};
 use std::time::{Duration, Instant};

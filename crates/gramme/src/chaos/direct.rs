@@ -9,8 +9,8 @@
 use super::proxy::Link;
 use super::test_cluster::TestCluster;
 use super::verdict::{Grade, Verdict};
-use crate::failure::Failure;
-use crate::output::{print_json, print_line};
+use crate::support::failure::Failure;
+use crate::support::output::{print_json, print_line};
 use gramme_bench::processor_time;
 use gramme_client::{Client, Write};
 use serde_json::{Value as Json, json};

@@ -3,7 +3,7 @@
 use super::load::Rng;
 use super::proxy::Link;
 use super::test_cluster::{TestCluster, copy_dir, remove_dir};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use clap::ValueEnum;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};

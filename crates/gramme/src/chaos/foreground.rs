@@ -1,7 +1,7 @@
 //! Two kinds of clients. Some read and write their own keys at a steady pace while something else happens, and measure
 //! how long their requests take. The others send one request for each of many keys, as fast as they can.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use gramme_client::{Client, Options};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -4,7 +4,7 @@
 //! A value is text: the name of its write, followed by the entries of a growing map if the key holds one.
 
 use super::counts::Counts;
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use gramme_check::{Effect, Key, Kind, Left, Name, Read, Write};
 use gramme_client::{Client, ContextToken, Error, Got, Options, Sibling};
 use gramme_core::Outcome;

@@ -6,7 +6,7 @@
 //!
 //! Invariant: the proxy delivers the bytes of a connection in order, and drops none while the connection is open.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use bytes::BytesMut;
 use gramme_core::NodeId;
 use gramme_wire::FrameReader;

@@ -3,8 +3,8 @@
 use super::load::{Class, Told};
 use super::settle::Settled;
 use super::verdict::{Grade, Verdict};
-use crate::failure::Failure;
-use crate::output::{counted, grouped, lines, print_json, print_line, table};
+use crate::support::failure::Failure;
+use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
 use gramme_check::{Promise, Violation};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;

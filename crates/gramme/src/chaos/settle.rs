@@ -7,8 +7,8 @@
 
 use super::load::{left_of, place};
 use super::test_cluster::TestCluster;
-use crate::failure::Failure;
-use crate::repair::copies_waiting;
+use crate::ops::repair::copies_waiting;
+use crate::support::failure::Failure;
 use gramme_check::{Key, Left};
 use gramme_client::{Client, Error};
 use serde_json::Value as Json;

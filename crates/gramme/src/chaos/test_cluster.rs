@@ -9,7 +9,7 @@ use super::proxy::Network;
 use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, fresh_id};
 use crate::dev::process::{LOG, Process, last_words};
 use crate::dev::ready::ready_or_asking;
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
 use rustix::process::Signal;

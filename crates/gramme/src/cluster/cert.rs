@@ -8,8 +8,8 @@ mod shown;
 pub(crate) use authority::{Authority, CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY};
 pub(crate) use files::{Secrecy, write_new};
 
-use crate::failure::Failure;
-use crate::output::{lines, print_json, print_line, table};
+use crate::support::failure::Failure;
+use crate::support::output::{lines, print_json, print_line, table};
 use authority::{DAY, now};
 use clap::{Args, Subcommand};
 use gramme_server::figures::span;
@@ -46,13 +46,13 @@ enum Action {
 )]
 struct Issue {
     /// The directory with ca.pem and ca.key
-    #[arg(long, value_name = "DIR", value_parser = crate::paths::whole())]
+    #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
     ca: PathBuf,
     /// A name or IP address by which other nodes or clients reach the node; may be repeated
     #[arg(long, value_name = "HOST", required = true)]
     host: Vec<String>,
     /// Where to write the files
-    #[arg(long, value_name = "DIR", value_parser = crate::paths::whole())]
+    #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
     out: PathBuf,
     /// For how many days it is valid
     #[arg(long, default_value_t = NODE_DAYS, value_parser = clap::value_parser!(u32).range(1..=36500))]
@@ -65,7 +65,7 @@ struct Issue {
 )]
 struct Renew {
     /// The directory with ca.pem and ca.key
-    #[arg(long, value_name = "DIR", value_parser = crate::paths::whole())]
+    #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
     ca: PathBuf,
     /// Directories with a node.pem [default: all beside the authority's]
     #[arg(value_name = "DIR")]

@@ -6,9 +6,9 @@
 
 use super::follow::Follow;
 use super::history::numbered;
-use crate::failure::Failure;
-use crate::nodes::Nodes;
-use crate::output::{print_json, print_line};
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{print_json, print_line};
 use clap::Args;
 use gramme_client::{Client, Error};
 use gramme_core::Outcome;

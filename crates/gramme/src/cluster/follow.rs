@@ -1,9 +1,9 @@
 //! Follows a change of the ring to its end, by asking all nodes again and again. Nodes that do not answer are left out;
 //! the other nodes know whether the change must wait for them.
 
-use crate::changing::{arrived, coming, course, names};
-use crate::progress::Steps;
-use crate::status::word;
+use crate::ops::ring_change::{arrived, coming, course, names};
+use crate::ops::status::word;
+use crate::support::progress::Steps;
 use gramme_client::Client;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;

@@ -1,9 +1,9 @@
 //! `gramme cluster history`: shows all layouts so far.
 
-use crate::failure::Failure;
-use crate::nodes::Nodes;
-use crate::output::{lines, print_json, print_line, table};
-use crate::status::word;
+use crate::ops::status::word;
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{lines, print_json, print_line, table};
 use clap::Args;
 use serde_json::Value as Json;
 

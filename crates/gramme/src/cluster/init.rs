@@ -12,8 +12,8 @@ mod steps;
 use super::SETTINGS_FILE;
 use super::cert::{check_hosts, joined, shared_hosts};
 use super::show::{as_json, print};
-use crate::failure::Failure;
-use crate::output::{counted, print_json, print_line};
+use crate::support::failure::Failure;
+use crate::support::output::{counted, print_json, print_line};
 use clap::Args;
 use directory::Directory;
 use gramme_core::layout::BadLayout;
@@ -50,7 +50,7 @@ pub(super) struct Init {
     #[arg(long, value_name = "Q", default_value_t = PARTITIONS_DEFAULT)]
     partitions: usize,
     /// Where to write a directory for each node
-    #[arg(long, value_name = "DIR", default_value = ".", value_parser = crate::paths::whole())]
+    #[arg(long, value_name = "DIR", default_value = ".", value_parser = crate::support::paths::whole())]
     out: PathBuf,
     /// Print the cluster as JSON
     #[arg(long)]

@@ -1,9 +1,9 @@
 //! `gramme cluster plan`: shows on one screen what a commit of the staged changes would do.
 
-use crate::failure::Failure;
-use crate::nodes::Nodes;
-use crate::output::{counted, grouped, lines, print_json, print_line, table};
-use crate::status::word;
+use crate::ops::status::word;
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
 use clap::Args;
 use gramme_server::figures::{bytes, span};
 use serde_json::Value as Json;

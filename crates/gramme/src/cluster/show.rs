@@ -1,7 +1,7 @@
 //! `gramme cluster show`: prints what is in a cluster file.
 
-use crate::failure::Failure;
-use crate::output::{counted, lines, print_json, print_line, table};
+use crate::support::failure::Failure;
+use crate::support::output::{counted, lines, print_json, print_line, table};
 use clap::Args;
 use gramme_core::{Layout, Member};
 use gramme_server::cluster_file::ClusterFile;

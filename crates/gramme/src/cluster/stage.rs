@@ -2,10 +2,10 @@
 //! change within moments, but none carries it out before `gramme cluster commit`. `abort` returns to the layout before
 //! a committed change.
 
-use crate::failure::Failure;
-use crate::nodes::Nodes;
-use crate::output::{counted, lines, print_json, print_line, table};
-use crate::status::word;
+use crate::ops::status::word;
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{counted, lines, print_json, print_line, table};
 use clap::Args;
 use gramme_client::{Client, Error};
 use serde_json::{Value as Json, json};

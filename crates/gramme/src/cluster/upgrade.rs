@@ -1,9 +1,9 @@
 //! `gramme cluster upgrade`: shows which release each node runs, and lets the cluster use the formats of the newest
 //! one.
 
-use crate::failure::Failure;
-use crate::nodes::Nodes;
-use crate::output::{lines, print_json, print_line, table};
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{lines, print_json, print_line, table};
 use clap::Args;
 use serde_json::Value as Json;
 use std::io::{BufRead, IsTerminal};

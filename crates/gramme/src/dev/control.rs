@@ -5,9 +5,9 @@
 
 use super::Place;
 use super::directory::DevCluster;
-use crate::failure::Failure;
-use crate::nodes::runtime;
-use crate::output::{lines, print_json, print_line, table};
+use crate::support::failure::Failure;
+use crate::support::nodes::runtime;
+use crate::support::output::{lines, print_json, print_line, table};
 use serde_json::{Value as Json, json};
 use std::fmt;
 use std::io::ErrorKind;

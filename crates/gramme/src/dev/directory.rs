@@ -13,7 +13,7 @@
 
 use super::{Engine, Start};
 use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE, fresh_id};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use gramme_core::limits::PARTITIONS_DEFAULT;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;

@@ -7,7 +7,7 @@
 use super::NODES_MAX;
 use super::directory::{DEV_FILE, DevCluster, Guest, Made, check_room, settings, write};
 use crate::cluster::{SETTINGS_FILE, fresh_id};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use gramme_core::limits::MEMBER_TEXT_BYTES_MAX;
 use std::fs::{self, File};
 

@@ -5,7 +5,7 @@
 //! group, so that Ctrl-C reaches only this process, which then stops the nodes in order.
 
 use crate::cluster::SETTINGS_FILE;
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};

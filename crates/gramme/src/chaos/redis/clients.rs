@@ -1,8 +1,8 @@
 //! The Redis clients of a phase. Each has a node of its own, moves to the next one if its connection breaks, and returns
 //! soon afterwards. No request is sent twice.
 
-use crate::failure::Failure;
-use crate::resp_client::{Answer, Command, Connection};
+use crate::support::failure::Failure;
+use crate::support::resp_client::{Answer, Command, Connection};
 use gramme_check::redis::{Mix, Operation, Reply, Request, Words, Workload};
 use std::cell::{Cell, RefCell};
 use std::io;

@@ -2,8 +2,8 @@
 
 use super::clients::History;
 use crate::chaos::verdict::{Grade, Verdict};
-use crate::failure::Failure;
-use crate::output::{counted, grouped, lines, print_json, print_line, table};
+use crate::support::failure::Failure;
+use crate::support::output::{counted, grouped, lines, print_json, print_line, table};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 use super::files::{Secrecy, write_new};
 use super::shown::Shown;
 use super::{joined, plain_host};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SerialNumber,

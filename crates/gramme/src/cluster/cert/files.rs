@@ -1,6 +1,6 @@
 //! Writes files that must not be lost or seen by others.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

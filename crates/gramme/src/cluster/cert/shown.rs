@@ -1,7 +1,7 @@
 //! What is written in a certificate: for which hosts it is valid, until when, whose it is, and its public key.
 //! [RFC 5280](https://www.rfc-editor.org/rfc/rfc5280#section-4.1) has the structure.
 
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use rcgen::{PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -4,7 +4,7 @@ use super::list::{Listed, host_of, port_of};
 use super::operator::{Operator, TOKEN};
 use crate::cluster::cert::{CA_CERT, NODE_CERT, NODE_DAYS, NODE_KEY, Secrecy, joined, plain_host, write_new};
 use crate::cluster::{CLUSTER_FILE, SETTINGS_FILE};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use gramme_core::NodeId;
 use gramme_server::cluster_file::ClusterFile;
 use std::path::PathBuf;

@@ -2,7 +2,7 @@
 
 use super::{OPERATOR, fresh_id};
 use crate::cluster::cert::{for_scp, is_host, plain_host};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use gramme_core::Member;
 use serde::Deserialize;
 use std::path::Path;

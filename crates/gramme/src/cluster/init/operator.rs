@@ -4,7 +4,7 @@
 use super::list::Listed;
 use crate::cluster::CLUSTER_FILE;
 use crate::cluster::cert::{Authority, CA_CERT, Secrecy, write_new};
-use crate::failure::Failure;
+use crate::support::failure::Failure;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use gramme_server::cluster_file::ClusterFile;

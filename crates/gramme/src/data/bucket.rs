@@ -1,0 +1,179 @@
+//! `gramme bucket`: shows and changes the settings of buckets. Buckets need no creation; without settings, a bucket
+//! has the defaults.
+
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{counted, print_json, print_line};
+use clap::{Args, Subcommand};
+use gramme_client::{Client, Listing};
+use serde_json::{Map, Value as Json, json};
+
+#[derive(Args)]
+#[command(
+    after_help = "Examples:\n  gramme bucket ls\n  gramme bucket get carts\n  gramme bucket set carts r=one w=quorum\n  gramme bucket set sessions mode=lww ttl=3600\n  gramme bucket rm carts"
+)]
+pub(crate) struct Bucket {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Show the names of all buckets
+    #[command(visible_alias = "list", after_help = "Example:\n  gramme bucket ls")]
+    Ls(Ls),
+    /// Show the settings of a bucket
+    #[command(after_help = "Example:\n  gramme bucket get carts")]
+    Get(Get),
+    /// Change some settings of a bucket; the others stay
+    #[command(after_help = "Example:\n  gramme bucket set sessions mode=lww ttl=3600")]
+    Set(Set),
+    /// Delete all keys of a bucket, and its settings
+    #[command(
+        visible_alias = "remove",
+        after_help = "Examples:\n  gramme bucket rm carts         how many keys that would delete\n  gramme bucket rm carts --yes   delete them"
+    )]
+    Rm(Rm),
+}
+
+#[derive(Args)]
+struct Ls {
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args)]
+struct Rm {
+    /// The bucket
+    bucket: String,
+    /// Do delete the keys; without this they are only counted
+    #[arg(long)]
+    yes: bool,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args)]
+struct Get {
+    /// The bucket
+    bucket: String,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args)]
+struct Set {
+    /// The bucket
+    bucket: String,
+    /// Settings as NAME=VALUE: r, w, mode, ttl, require_context, buffered and the limits; see docs/http-operators.md
+    #[arg(required = true, value_name = "NAME=VALUE")]
+    settings: Vec<String>,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+impl Bucket {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self.action {
+            Action::Ls(ls) => ls.nodes.clone().with_client(|client| async move {
+                let names = client.bucket_names().await?;
+                match ls.json {
+                    true => print_json(&json!(names)),
+                    false => names.iter().try_for_each(|name| print_line(name)),
+                }
+            }),
+            Action::Rm(rm) => rm.nodes.clone().with_client(|client| async move { rm.remove(&client).await }),
+            Action::Get(get) => get
+                .nodes
+                .clone()
+                .with_client(|client| async move { show(&client.bucket(&get.bucket).await?, get.json) }),
+            Action::Set(set) => {
+                let settings = read(&set.settings)?;
+                set.nodes.clone().with_client(|client| async move {
+                    show(&client.set_bucket(&set.bucket, &settings).await?, set.json)
+                })
+            }
+        }
+    }
+}
+
+impl Rm {
+    async fn remove(&self, client: &Client) -> Result<(), Failure> {
+        let bucket = &self.bucket;
+        let keys = if self.yes { client.remove_bucket(bucket).await? } else { self.count(client).await? };
+        if self.json {
+            return print_json(&json!({ "bucket": bucket, "keys": keys, "deleted": self.yes }));
+        }
+        let keys = counted(keys, "key", "keys");
+        print_line(&match self.yes {
+            true => format!("bucket {bucket}: {keys} deleted"),
+            false => {
+                format!("bucket {bucket} has {keys}. Nothing was deleted: add --yes to delete all of them.")
+            }
+        })
+    }
+
+    async fn count(&self, client: &Client) -> Result<u64, Failure> {
+        let mut list = client.list(&self.bucket, Listing::default())?;
+        let mut keys = 0;
+        while list.next().await?.is_some() {
+            keys += 1;
+        }
+        Ok(keys)
+    }
+}
+
+fn show(settings: &Json, json: bool) -> Result<(), Failure> {
+    match settings.as_object() {
+        Some(settings) if !json => settings.iter().try_for_each(|(name, value)| match value {
+            Json::String(text) => print_line(&format!("{name}={text}")),
+            other => print_line(&format!("{name}={other}")),
+        }),
+        _ => print_json(settings),
+    }
+}
+
+/// Reads settings. Values that look like numbers or booleans become JSON numbers or booleans; all others become text.
+fn read(settings: &[String]) -> Result<Json, Failure> {
+    let mut all = Map::new();
+    for setting in settings {
+        let (name, value) = setting.split_once('=').ok_or_else(|| {
+            Failure::usage(format!("{setting:?} is no setting: write NAME=VALUE, such as r=one"))
+        })?;
+        let value = match serde_json::from_str(value) {
+            Ok(plain @ (Json::Number(_) | Json::Bool(_) | Json::Null)) => plain,
+            _ => Json::String(value.to_string()),
+        };
+        if all.insert(name.to_string(), value).is_some() {
+            return Err(Failure::usage(format!("{name} is set twice: keep one of them")));
+        }
+    }
+    Ok(Json::Object(all))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn settings_are_read_as_what_they_look_like() {
+        let typed = ["r=2", "w=quorum", "require_context=true", "mode=lww"].map(String::from);
+        let expected = json!({ "r": 2, "w": "quorum", "require_context": true, "mode": "lww" });
+        assert_eq!(read(&typed).unwrap(), expected);
+        assert!(read(&["r".to_string()]).is_err());
+        assert!(read(&["r=1".to_string(), "r=2".to_string()]).is_err());
+    }
+}

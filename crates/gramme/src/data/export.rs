@@ -1,0 +1,271 @@
+//! `gramme export`: writes every row of a bucket. The rows come from one node, and from another one if that node
+//! fails.
+//!
+//! A key with several siblings does not fit into one row. The command counts such keys, names them and leaves them out,
+//! and its exit code shows that. `--format entries` leaves nothing out: it writes each key with all its siblings, their
+//! types, bytes, metadata and expiry. `import` stores such entries again.
+
+mod sink;
+
+use crate::data::import::no_twins;
+use crate::data::keys::readable;
+use crate::data::rows::{Format, Writer};
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{counted, grouped, remark, stdout};
+use crate::support::progress::{Progress, rate};
+use clap::Args;
+use gramme_client::{Client, Entry, Listing};
+use serde_json::json;
+use sink::{Outcome, Sink};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+#[derive(Args)]
+#[command(
+    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > everything.jsonl     import gives back all of it\n\nOnly --format entries keeps every type, byte, score and expiry. Other formats take JSON objects,\nhashes and sorted sets, and leave out what they would have to change.\n\nRows come in the order of the ring. A key with several siblings is named on stderr and left out,\nexcept from --format entries; the exit code is 3 if there was one, 1 if something else could not\nbe written."
+)]
+pub(crate) struct Export {
+    /// The bucket
+    bucket: String,
+    /// How to write rows [default: what the name of --out says, else jsonl]
+    #[arg(long, ignore_case = true)]
+    format: Option<Format>,
+    /// The file; it appears when it is complete [default: stdout]
+    #[arg(long, value_name = "FILE", value_parser = crate::support::paths::whole())]
+    out: Option<PathBuf>,
+    /// Only keys with this prefix
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<OsString>,
+    /// Only these columns, in this order [default: all; in TSV and CSV those of the first row]
+    #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
+    columns: Vec<String>,
+    /// In TSV and CSV, put no apostrophe before fields that a spreadsheet would run as formulas
+    #[arg(long)]
+    verbatim: bool,
+    /// Print the count as JSON on stderr, and no progress
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+/// How many keys were read, written and left out.
+#[derive(Default)]
+struct Count {
+    keys: u64,
+    bytes: u64,
+    written: u64,
+    conflicts: u64,
+    failed: u64,
+    /// The number of failed keys that a node of an earlier release could not list exactly.
+    inexact: u64,
+    /// The number of rows that were collections, which the file does not say.
+    collections: u64,
+    /// The number of rows whose value expires or has metadata, which the file does not contain.
+    bare: u64,
+    /// The number of fields that got an apostrophe, because they look like formulas.
+    formulas: u64,
+    reasons: Vec<String>,
+    /// Columns that the user chose and that no row has.
+    unseen: Vec<String>,
+}
+
+impl Export {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        self.check()?;
+        self.nodes.clone().with_client(|client| async move { self.export(&client).await })
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        if self.format == Some(Format::Entries) && !self.columns.is_empty() {
+            return Err(Failure::usage(
+                "entries have no columns to choose: leave out --columns, or use another --format",
+            ));
+        }
+        no_twins(&self.columns)
+    }
+
+    async fn export(self, client: &Client) -> Result<(), Failure> {
+        let partial = self.out.as_deref().map(partial_of);
+        let output: Box<dyn Write> = match &partial {
+            Some(path) => Box::new(File::create(path).map_err(|e| Failure::io("cannot write", path, &e))?),
+            None => stdout(),
+        };
+        let mut sink = self.sink(Box::new(BufWriter::with_capacity(1 << 18, output)));
+        let mut progress = Progress::begin(None, self.json);
+        let mut count = Count::default();
+        let copied = self.copy(client, &mut sink, &mut count, &mut progress).await;
+        let time = progress.end();
+        let whole = copied.and_then(|()| {
+            count.formulas = sink.formulas();
+            count.unseen = sink.finish()?;
+            Ok(())
+        });
+        if let (Some(partial), Some(out)) = (&partial, &self.out) {
+            match &whole {
+                Ok(()) => std::fs::rename(partial, out).map_err(|e| Failure::io("cannot write", out, &e))?,
+                // A partial file must not look like an export. The caller gets the error of the export, not one of
+                // this removal.
+                Err(_) => drop(std::fs::remove_file(partial)),
+            }
+        }
+        whole?;
+        self.tell(&count, time);
+        count.verdict()
+    }
+
+    fn sink(&self, output: Box<dyn Write>) -> Sink {
+        let named = self.out.as_deref().and_then(Format::of);
+        match self.format.or(named).unwrap_or(Format::Jsonl) {
+            Format::Entries => Sink::Entries(output),
+            format => Sink::Rows(Writer::new(output, format, self.columns.clone()).verbatim(self.verbatim)),
+        }
+    }
+
+    async fn copy(
+        &self,
+        client: &Client,
+        sink: &mut Sink,
+        count: &mut Count,
+        progress: &mut Progress,
+    ) -> Result<(), Failure> {
+        let prefix = self.prefix.clone().map(OsString::into_vec).unwrap_or_default();
+        let mut list =
+            client.list_exact(&self.bucket, Listing { prefix: prefix.into(), after: None, values: true })?;
+        let mut resumed = 0;
+        while let Some(entry) = list.next().await? {
+            count.keys += 1;
+            count.bytes += entry.line.len() as u64;
+            progress.at(count.keys, count.bytes);
+            if list.resumed() > resumed && !self.json {
+                progress.remark("a node went away; the export goes on through another");
+                resumed = list.resumed();
+            }
+            count.add(&entry, sink.take(client, &self.bucket, &entry).await?);
+        }
+        Ok(())
+    }
+
+    fn tell(&self, count: &Count, time: std::time::Duration) {
+        if self.json {
+            remark(
+                &json!({
+                                    "keys": count.keys,
+                                    "written": count.written,
+                                    "conflicts": count.conflicts,
+                                    "failed": count.failed,
+                                    "bare": count.bare,
+                                    "collections": count.collections,
+                                    "formulas": count.formulas,
+                                    "reasons": count.reasons,
+                                    "unseen_columns": count.unseen,
+                                    "seconds": time.as_secs_f64(),
+                })
+                .to_string(),
+            );
+            return;
+        }
+        let place = self.out.as_ref().map(|out| format!(" to {}", out.display())).unwrap_or_default();
+        let (rows, speed) = (counted(count.written, "row", "rows"), rate(count.written, time));
+        eprintln!(
+            "{rows} written{place} in {:.1} s ({speed}), {} left out",
+            time.as_secs_f64(),
+            grouped(count.left_out())
+        );
+        count.reasons.iter().for_each(|reason| remark(reason));
+        if count.left_out() > count.reasons.len() as u64 {
+            eprintln!("... and {} more", grouped(count.left_out() - count.reasons.len() as u64));
+        }
+        if count.bare > 0 {
+            eprintln!(
+                "{} expire or have metadata, which rows do not say: --format entries keeps it",
+                counted(count.bare, "row", "rows")
+            );
+        }
+        if count.collections > 0 {
+            eprintln!(
+                "{} from hashes or sorted sets, and would be imported as strings: --format entries keeps the type",
+                counted(count.collections, "row is", "rows are")
+            );
+        }
+        if count.formulas > 0 {
+            let formulas = counted(count.formulas, "formula", "formulas");
+            eprintln!(
+                "{formulas} got an apostrophe in front, so that spreadsheets show text: --verbatim leaves it out"
+            );
+        }
+        if !count.unseen.is_empty() {
+            eprintln!("no row has a column {}", count.unseen.join(" or "));
+        }
+    }
+}
+
+impl Count {
+    fn add(&mut self, entry: &Entry, outcome: Outcome) {
+        self.inexact += u64::from(matches!(outcome, Outcome::Inexact(_)));
+        match outcome {
+            Outcome::Written { loses_attributes, loses_type } => {
+                self.written += 1;
+                self.bare += u64::from(loses_attributes);
+                self.collections += u64::from(loses_type);
+            }
+            Outcome::Siblings(count) => {
+                self.conflicts += 1;
+                self.reason(
+                    entry,
+                    &format!("it has {count} siblings: see them with `gramme get --siblings`"),
+                );
+            }
+            Outcome::Refused(why) | Outcome::Inexact(why) => {
+                self.failed += 1;
+                self.reason(entry, &why);
+            }
+        }
+    }
+
+    fn left_out(&self) -> u64 {
+        self.conflicts + self.failed
+    }
+
+    fn reason(&mut self, entry: &Entry, why: &str) {
+        if self.reasons.len() < REASONS_MAX {
+            self.reasons.push(format!("{}: {why}", readable(&entry.key)));
+        }
+    }
+
+    fn verdict(&self) -> Result<(), Failure> {
+        let of_all = format!("of {}", counted(self.keys, "key", "keys"));
+        if self.inexact > 0 {
+            return Err(Failure::failed(format!(
+                "{} {of_all} could not be exported, because the nodes run an earlier release: upgrade them, or use `gramme backup create`",
+                grouped(self.inexact)
+            )));
+        }
+        if self.failed > 0 {
+            return Err(Failure::failed(format!(
+                "{} {of_all} could not be written as rows: --format entries holds values of any kind",
+                grouped(self.failed)
+            )));
+        }
+        if self.conflicts > 0 {
+            return Err(Failure::conflict(format!(
+                "{} {of_all} had several siblings and were left out: resolve them, or use --format entries",
+                grouped(self.conflicts)
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn partial_of(out: &Path) -> PathBuf {
+    let mut name = out.as_os_str().to_owned();
+    name.push(".partial");
+    name.into()
+}
+
+/// The most keys that are named with a reason.
+const REASONS_MAX: usize = 10;

@@ -1,0 +1,344 @@
+//! `gramme import`: stores each row of a file as a JSON object under its key, and each entry as it was exported.
+//!
+//! If a file cannot be read to its end, nothing of it is stored. The command writes each row with the context of what
+//! its key held before, so that the row replaces that. So importing a file twice leaves one sibling. Rows of the same
+//! key are stored one after the other, in the order of the file.
+
+mod count;
+mod input;
+mod reasons;
+mod redis;
+mod store;
+mod target;
+
+use crate::data::rows;
+use crate::data::rows::{Format, Options, Reader, Stored};
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::paths;
+use crate::support::progress::Progress;
+use clap::Args;
+use count::Count;
+use encoding_rs::Encoding;
+use gramme_client::Client;
+use gramme_core::limits::IMPORT_BYTES_MAX;
+use input::Input;
+use redis::Address;
+use std::cell::Cell;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::io::BufRead;
+use std::path::{Path, PathBuf};
+use store::{Tried, store};
+use tokio::task::JoinSet;
+
+#[derive(Args)]
+#[command(
+    override_usage = "gramme import [OPTIONS] --bucket <BUCKET> --key <COLUMN> <FILE>\n       gramme import [OPTIONS] redis://<HOST>:<PORT>\n       gramme import [OPTIONS] <DUMP>.rdb",
+    after_help = "Examples:\n  gramme import packages.tsv --bucket packages --key name\n  gramme import - --format jsonl --bucket events --key id < events.jsonl\n  gramme import users.csv --bucket users --columns id,name,mail --key id      without a header\n  gramme import everything.jsonl --bucket carts      what `export --format entries` wrote\n  gramme import redis://10.0.0.9:6379        all keys of a running Redis\n  gramme import dump.rdb                     all keys of a dump of Redis\n\nEach row is stored as a JSON object, its columns in order, and replaces what is there, so that\nimporting twice leaves one version. The exit code is 1 if any row failed; import the file again\nto store what is missing.\n\nFor Redis, the exit code is 0 only if both sides are equal, apart from what --accept names."
+)]
+pub(crate) struct Import {
+    /// The file, or - for stdin, or the address of a server whose keys to copy
+    file: PathBuf,
+    /// The bucket; it needs no creation
+    #[arg(long, default_value = "", hide_default_value = true)]
+    bucket: String,
+    /// The column that holds the key, or in JSON a field within another, such as user.id; entries have keys of their own
+    #[arg(long, value_name = "COLUMN")]
+    key: Option<String>,
+    /// How the file holds rows [default: what its name says]
+    #[arg(long, ignore_case = true)]
+    format: Option<Format>,
+    /// The names of the columns of a TSV or CSV file that has no header
+    #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
+    columns: Vec<String>,
+    /// The member that holds the rows, if the file is one JSON object around them, such as features in GeoJSON
+    #[arg(long, value_name = "NAME")]
+    rows: Option<String>,
+    /// The character between the fields of TSV or CSV, or tab [default: , ; tab or |, whichever the header has]
+    #[arg(long, value_name = "CHAR", value_parser = separator)]
+    separator: Option<u8>,
+    /// In CSV, a backslash before a quote, a separator or a backslash makes it part of the field
+    #[arg(long)]
+    backslashes: bool,
+    /// In TSV and CSV, keep an apostrophe before a formula; export puts one there
+    #[arg(long)]
+    verbatim: bool,
+    /// How the file encodes text, such as windows-1252 [default: UTF-8, or UTF-16 if it shows]
+    #[arg(long, value_name = "NAME", value_parser = rows::encoding)]
+    encoding: Option<&'static Encoding>,
+    #[command(flatten)]
+    redis: redis::Options,
+    /// Parse the dump for another process of this command
+    #[arg(long, hide = true)]
+    parse_dump: bool,
+    /// How many rows to store at a time
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    concurrency: u16,
+    /// Print the count as JSON, and no progress
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+impl Import {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        if self.parse_dump {
+            return redis::parser::parse(&self.file);
+        }
+        let address = self.file.to_str().filter(|text| Address::is_meant(text));
+        if address.is_none() && paths::is_url(&self.file) {
+            return Err(Failure::usage(
+                "this URL names no Redis server, and files must be local: download the file first, or pipe it into `gramme import -`",
+            ));
+        }
+        if address.is_none()
+            && self.format.or_else(|| Format::promised(&self.file)).is_none()
+            && redis::dump::is_meant(&self.file)
+        {
+            return self.copy_dump();
+        }
+        if let Some(address) = address {
+            return self.copy_server(address);
+        }
+        if self.file.to_str().is_some_and(Address::lacks_scheme) && !self.file.exists() {
+            return Err(Failure::usage("there is no such file: for a Redis server, write redis://HOST:PORT"));
+        }
+        self.redis.refuse_for_rows()?;
+        if self.bucket.is_empty() {
+            return Err(Failure::usage("--bucket is missing: name the bucket for the rows"));
+        }
+        gramme_core::id::check_bucket(&self.bucket).map_err(|bad| Failure::usage(bad.to_string()))?;
+        let Some(format) = self.format.or_else(|| Format::promised(&self.file)) else {
+            return Err(Failure::usage(
+                "the file's name does not say what it holds: add --format tsv, csv, jsonl or entries",
+            ));
+        };
+        no_twins(&self.columns)?;
+        let input = Input::open(&self.file)?;
+        let (bytes, passed) = (input.bytes, input.passed.clone());
+        let reader = self.reader(input, format)?;
+        let has_collections = bytes.is_some() && self.look_through(format)?;
+        self.nodes.clone().with_spread_client(|client| async move {
+            target::prepare(&client, &self.bucket, has_collections).await?;
+            let mut progress = Progress::begin(bytes, self.json);
+            let mut count = Count::default();
+            let broken = self.store(&client, reader, &passed, &mut count, &mut progress).await;
+            count.tell(&self.bucket, progress.end(), self.json)?;
+            match broken {
+                Err(why) => Err(Failure::failed(self.naming(&why))),
+                Ok(()) => count.verdict(),
+            }
+        })
+    }
+
+    fn refuse_flags_of_rows(&self) -> Result<(), Failure> {
+        if !self.bucket.is_empty() || self.key.is_some() || self.format.is_some() {
+            return Err(Failure::usage(
+                "a server's keys come with their names, into the buckets of its databases: leave out --bucket, --key and --format",
+            ));
+        }
+        Ok(())
+    }
+
+    fn copy_dump(&self) -> Result<(), Failure> {
+        self.refuse_flags_of_rows()?;
+        self.nodes.with_spread_client(async |client| {
+            redis::dump::import(&client, &self.file, &self.redis, self.json).await
+        })
+    }
+
+    fn copy_server(&self, address: &str) -> Result<(), Failure> {
+        self.refuse_flags_of_rows()?;
+        let address = Address::read(address)?;
+        self.nodes.with_spread_client(async |client| {
+            redis::live::import(&client, &address, &self.redis, self.json).await
+        })
+    }
+
+    fn reader(&self, input: Input, format: Format) -> Result<Reader<Input>, Failure> {
+        let options = Options {
+            encoding: self.encoding,
+            separator: self.separator,
+            backslashes: self.backslashes,
+            verbatim: self.verbatim,
+            columns: self.columns.clone(),
+            rows: self.rows.clone(),
+        };
+        let reader =
+            Reader::new(input, format, &options, self.key.as_deref()).map_err(|why| match self.key {
+                Some(_) => Failure::failed(self.naming(&why)),
+                None => Failure::usage(self.naming(&why)),
+            })?;
+        match &self.key {
+            Some(key) if reader.has_keys() && key != "key" => Err(Failure::usage(self.naming(
+                "it holds entries, as `export --format entries` writes them, which have keys of their own: leave --key out",
+            ))),
+            _ => Ok(reader),
+        }
+    }
+
+    /// Reads the file to its end before anything is stored, to refuse a file whose rows cannot be told apart. Returns
+    /// whether it has collections.
+    fn look_through(&self, format: Format) -> Result<bool, Failure> {
+        let input = Input::open(&self.file)?;
+        let (bytes, passed) = (input.bytes, input.passed.clone());
+        let mut reader = self.reader(input, format)?;
+        let mut progress = Progress::begin(bytes, self.json);
+        if !self.json && bytes.is_some_and(|bytes| bytes > LONG_BYTES) {
+            progress.remark("reading the file to its end before anything is stored");
+        }
+        let (mut rows, mut has_collections) = (0, false);
+        let broken = loop {
+            match reader.next() {
+                Ok(Some(row)) => {
+                    rows += 1;
+                    has_collections |= row.is_ok_and(|row| row.values.iter().any(Stored::is_collection));
+                }
+                Ok(None) => break None,
+                Err(why) => break Some(why),
+            }
+            progress.at(rows, passed.get());
+        };
+        progress.end();
+        broken.map_or(Ok(has_collections), |why| {
+            Err(Failure::failed(format!("{}; nothing was stored", self.naming(&why))))
+        })
+    }
+
+    /// Stores the rows of the file. Returns an error if it had to stop before the end.
+    async fn store<R: BufRead>(
+        &self,
+        client: &Client,
+        mut reader: Reader<R>,
+        passed: &Cell<u64>,
+        count: &mut Count,
+        progress: &mut Progress,
+    ) -> Result<(), String> {
+        let mut under_way = UnderWay::default();
+        let mut seen = Seen::default();
+        let mut file = Ok(());
+        loop {
+            let row = match reader.next() {
+                Ok(Some(row)) => row,
+                Ok(None) => break,
+                Err(why) => {
+                    file = Err(format!("{why}; the rows above are stored"));
+                    break;
+                }
+            };
+            count.rows += 1;
+            progress.at(count.rows, passed.get());
+            let row = match row {
+                Ok(row) => row,
+                Err(bad) => {
+                    count.bad(&bad);
+                    continue;
+                }
+            };
+            count.repeated += u64::from(!seen.insert(&row.key));
+            // If two rows have the same key, the second must wait. Otherwise it would not find what the first one
+            // writes.
+            while under_way.tasks.len() >= self.concurrency.into()
+                || under_way.bytes > IMPORT_BYTES_MAX
+                || under_way.keys.contains(&row.key)
+            {
+                if !under_way.end_one(count).await {
+                    break;
+                }
+            }
+            if count.failed_in_a_row >= FAILURES_IN_A_ROW_MAX {
+                file = Err(format!(
+                    "stopped after {FAILURES_IN_A_ROW_MAX} failures in a row; the rows from line {} on were not tried",
+                    row.line
+                ));
+                count.rows -= 1;
+                break;
+            }
+            under_way.keys.insert(row.key.clone());
+            under_way.bytes += row.bytes();
+            under_way.tasks.spawn(store(client.clone(), self.bucket.clone(), row));
+        }
+        while under_way.end_one(count).await {}
+        count.remarks = reader.remarks();
+        if count.rows == 0 && file.is_ok() {
+            count.remarks.push("there is no row in it".to_string());
+        }
+        file
+    }
+
+    fn naming(&self, why: &str) -> String {
+        let name = if self.file == Path::new("-") { "stdin".into() } else { self.file.display().to_string() };
+        format!("{name}: {why}")
+    }
+}
+
+/// The rows that are being stored.
+#[derive(Default)]
+struct UnderWay {
+    tasks: JoinSet<Tried>,
+    keys: BTreeSet<Vec<u8>>,
+    bytes: usize,
+}
+
+impl UnderWay {
+    /// Waits until one row is stored or has failed; returns false if there is none.
+    async fn end_one(&mut self, count: &mut Count) -> bool {
+        match self.tasks.join_next().await {
+            None => return false,
+            Some(Ok(tried)) => {
+                self.keys.remove(&tried.key);
+                self.bytes -= tried.bytes;
+                count.take(tried);
+            }
+            Some(Err(broken)) => count.fail(format!("a row was lost: {broken}")),
+        }
+        true
+    }
+}
+
+/// The keys so far, as 128-bit hashes. Each needs 16 bytes, and two keys with one hash are less likely than a broken
+/// disk.
+#[derive(Default)]
+struct Seen {
+    hashers: [RandomState; 2],
+    hashes: HashSet<u128>,
+}
+
+impl Seen {
+    fn insert(&mut self, key: &[u8]) -> bool {
+        self.hashes.insert(self.hash(key))
+    }
+
+    fn contains(&self, key: &[u8]) -> bool {
+        self.hashes.contains(&self.hash(key))
+    }
+
+    fn hash(&self, key: &[u8]) -> u128 {
+        let [high, low] = self.hashers.each_ref().map(|hasher| u128::from(hasher.hash_one(key)));
+        high << 64 | low
+    }
+}
+
+/// Refuses columns of which two have one name.
+pub(crate) fn no_twins(columns: &[String]) -> Result<(), Failure> {
+    match columns.iter().enumerate().find(|(at, name)| columns[..*at].contains(name)) {
+        Some((_, twice)) => Err(Failure::usage(format!("--columns names {twice:?} twice"))),
+        None => Ok(()),
+    }
+}
+
+/// Reads a separator as the user typed it.
+fn separator(typed: &str) -> Result<u8, String> {
+    match typed.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if byte.is_ascii() && !b"\"\r\n\\".contains(byte) => Ok(*byte),
+        _ => Err("write one character of ASCII, such as \";\", or tab".to_string()),
+    }
+}
+
+/// For files larger than this, the user is told that the file is read twice.
+const LONG_BYTES: u64 = 16 << 20;
+/// After this many failures in a row the import stops, because the cluster is probably out of reach.
+const FAILURES_IN_A_ROW_MAX: u64 = 100;

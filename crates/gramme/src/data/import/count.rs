@@ -1,0 +1,113 @@
+//! The results of an import. A row counts as stored only if the cluster has acknowledged it.
+
+use crate::data::keys::readable;
+use crate::data::rows::BadRow;
+use crate::support::failure::Failure;
+use crate::support::output::{counted, grouped, print_json, print_line};
+use crate::support::progress::rate;
+use serde_json::json;
+use std::time::Duration;
+
+use super::reasons::Reasons;
+use super::store::{Became, Tried};
+
+/// How many rows were stored, left out and refused.
+#[derive(Debug, Default)]
+pub(super) struct Count {
+    /// The number of rows that were read, including bad ones.
+    pub(super) rows: u64,
+    stored: u64,
+    /// The number of rows that the first node could not store, but a second one did.
+    retried: u64,
+    /// The number of rows whose key an earlier row in the file has already.
+    pub(super) repeated: u64,
+    /// The number of entries that were left out because all their values had expired.
+    expired: u64,
+    reasons: Reasons,
+    /// The number of failed rows that can never be stored, because the file has an error there.
+    pub(super) bad: u64,
+    /// How many rows have failed since the last stored one.
+    pub(super) failed_in_a_row: u64,
+    /// Remarks about unusual lines in the file.
+    pub(super) remarks: Vec<String>,
+}
+
+impl Count {
+    pub(super) fn take(&mut self, tried: Tried) {
+        match tried.became {
+            Ok(Became::Stored { retried }) => {
+                self.stored += 1;
+                self.retried += u64::from(retried);
+                self.failed_in_a_row = 0;
+            }
+            Ok(Became::Expired) => self.expired += 1,
+            Err(why) => {
+                self.failed_in_a_row += 1;
+                self.fail(format!("line {} ({}): {why}", tried.line, readable(&tried.key)));
+            }
+        }
+    }
+
+    pub(super) fn bad(&mut self, bad: &BadRow) {
+        self.bad += 1;
+        self.fail(format!("line {}: {}", bad.line, bad.why));
+    }
+
+    pub(super) fn fail(&mut self, reason: String) {
+        self.reasons.add(reason);
+    }
+
+    /// Prints the results, with `json` as JSON.
+    pub(super) fn tell(&self, bucket: &str, time: Duration, json: bool) -> Result<(), Failure> {
+        if json {
+            return print_json(&json!({
+                "rows": self.rows,
+                "stored": self.stored,
+                "retried": self.retried,
+                "repeated": self.repeated,
+                "expired": self.expired,
+                "failed": self.reasons.failed,
+                "reasons": self.reasons.first,
+                "remarks": self.remarks,
+                "seconds": time.as_secs_f64(),
+            }));
+        }
+        let mut words = format!("{} stored in bucket {bucket}", counted(self.stored, "row", "rows"));
+        words.push_str(&format!(" in {:.1} s ({})", time.as_secs_f64(), rate(self.stored, time)));
+        if self.retried > 0 {
+            words.push_str(&format!(", {} of them with the help of a second node", grouped(self.retried)));
+        }
+        words.push_str(&format!(", {} failed", grouped(self.reasons.failed)));
+        print_line(&words)?;
+        if self.repeated > 0 {
+            let verb = if self.repeated == 1 { "has" } else { "have" };
+            print_line(&format!(
+                "{} {verb} the key of an earlier row, which the later one replaced",
+                counted(self.repeated, "row", "rows")
+            ))?;
+        }
+        if self.expired > 0 {
+            print_line(&format!("{} left out, for it has expired", counted(self.expired, "row", "rows")))?;
+        }
+        self.remarks.iter().for_each(|words| eprintln!("{words}"));
+        self.reasons.print();
+        Ok(())
+    }
+
+    /// Fails if any row was not stored.
+    pub(super) fn verdict(&self) -> Result<(), Failure> {
+        if self.reasons.failed == 0 {
+            return Ok(());
+        }
+        Err(Failure::failed(format!(
+            "not stored: {} of {}; {}",
+            grouped(self.reasons.failed),
+            counted(self.rows, "row", "rows"),
+            if self.bad > 0 {
+                "correct the rows that the reasons name, and import the file again"
+            } else {
+                "import the file again to store what is missing"
+            }
+        )))
+    }
+}

@@ -1,0 +1,52 @@
+//! The file that is imported, with a count of the bytes that were read.
+
+use crate::support::failure::Failure;
+use std::cell::Cell;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+use std::rc::Rc;
+
+/// The file that is being read.
+pub(super) struct Input {
+    inner: Box<dyn BufRead>,
+    /// The length of the file; none for input that has no length, and so cannot be read twice.
+    pub(super) bytes: Option<u64>,
+    pub(super) passed: Rc<Cell<u64>>,
+}
+
+impl Input {
+    pub(super) fn open(path: &Path) -> Result<Input, Failure> {
+        if path == Path::new("-") {
+            let inner = Box::new(BufReader::new(io::stdin()));
+            return Ok(Input { inner, bytes: None, passed: Rc::default() });
+        }
+        let unreadable = |e| Failure::io("cannot read", path, &e);
+        let file = File::open(path).map_err(unreadable)?;
+        let about = file.metadata().map_err(unreadable)?;
+        if about.is_dir() {
+            return Err(Failure::usage(format!("{} is a directory: name a file", path.display())));
+        }
+        let bytes = Some(about.len()).filter(|_| about.is_file());
+        Ok(Input { inner: Box::new(BufReader::with_capacity(1 << 18, file)), bytes, passed: Rc::default() })
+    }
+}
+
+impl Read for Input {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(buffer)?;
+        self.passed.set(self.passed.get() + read as u64);
+        Ok(read)
+    }
+}
+
+impl BufRead for Input {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        self.inner.fill_buf()
+    }
+
+    fn consume(&mut self, amount: usize) {
+        self.passed.set(self.passed.get() + amount as u64);
+        self.inner.consume(amount);
+    }
+}

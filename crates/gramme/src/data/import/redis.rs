@@ -1,0 +1,183 @@
+//! `gramme import redis://HOST:PORT` and `gramme import dump.rdb`: copies the keys of a Redis, Valkey or KeyDB. The user repeats it
+//! until the applications switch over. Exit code 0 means that the run found no difference that it could not remove.
+//!
+//! The request id of each write begins with a hash of the source's address. So the cluster knows which keys an import of the same
+//! source wrote last, and leaves all others alone: nothing that was written here is lost.
+
+mod address;
+mod copy;
+pub(super) mod dump;
+mod fetch;
+mod keyspace;
+pub(super) mod live;
+pub(super) mod parser;
+mod report;
+mod servers;
+mod source;
+mod stream;
+mod topology;
+mod upload;
+
+use crate::support::failure::Failure;
+use crate::support::progress::Progress;
+pub(super) use address::Address;
+use clap::Args;
+use copy::Value;
+use gramme_client::{Client, Listing};
+use gramme_core::Key;
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use gramme_core::collection::{entries, groups};
+use gramme_core::gossip::level::GROUPS_FROM;
+use gramme_core::limits::{DATABASES, KEY_BYTES_MAX};
+use gramme_core::record::Content;
+use report::{Difference, KeyName, Report};
+use serde_json::json;
+use upload::Upload;
+
+/// The flags of `gramme import` that apply only to Redis servers and dumps.
+#[derive(Args)]
+#[group(id = "redis")]
+pub(super) struct Options {
+    /// The server that made the dump, or an earlier address of this server, such as redis://10.0.0.9:6379; may be repeated
+    #[arg(long, value_name = "ADDRESS")]
+    from: Vec<String>,
+    /// Differences between Redis and Gramme that do not make the import fail
+    #[arg(long, value_name = "KINDS", value_delimiter = ',')]
+    accept: Vec<Difference>,
+    /// Also delete the imported keys of a database that is now empty at the server
+    #[arg(long)]
+    allow_empty: bool,
+}
+
+impl Options {
+    /// Refuses these flags for a file of rows.
+    pub(super) fn refuse_for_rows(&self) -> Result<(), Failure> {
+        if !self.from.is_empty() {
+            return Err(Failure::usage(
+                "--from names the server that made a dump, and this is no dump: leave it out",
+            ));
+        }
+        if !self.accept.is_empty() || self.allow_empty {
+            return Err(Failure::usage(
+                "--accept and --allow-empty are for Redis servers and dumps, and this is neither: leave them out",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the addresses of `--from` as HOST:PORT.
+    fn earlier_addresses(&self) -> Result<Vec<String>, Failure> {
+        self.from.iter().map(|text| Ok(Address::read(text)?.shown())).collect()
+    }
+}
+
+/// What imports of servers and of dumps have in common: the way into the cluster, and the report.
+struct Run<'c> {
+    client: &'c Client,
+    upload: Upload,
+    report: Report,
+    progress: Progress,
+    /// The databases whose buckets are ready for keys.
+    is_open: [bool; DATABASES],
+    /// Whether the cluster uses the formats of consumer groups, once a stream has needed them.
+    takes_groups: Option<bool>,
+}
+
+impl<'c> Run<'c> {
+    /// New keys belong to the first of the `owners`. The run may change and delete the keys of all.
+    fn begin(client: &'c Client, owners: &[String], is_json: bool) -> Result<Run<'c>, Failure> {
+        Ok(Run {
+            client,
+            upload: Upload::new(client, owners)?,
+            report: Report::default(),
+            progress: Progress::begin(None, is_json),
+            is_open: [false; DATABASES],
+            takes_groups: None,
+        })
+    }
+
+    /// Waits for the last rows, and prints the report.
+    async fn end(mut self, place: &str, options: &Options, is_json: bool) -> Result<(), Failure> {
+        self.flush().await?;
+        self.report.print(place, self.progress.end().as_secs_f64(), &options.accept, is_json)
+    }
+
+    fn count_key(&mut self) {
+        self.report.keys += 1;
+        self.progress.at(self.report.keys, 0);
+    }
+
+    /// Stores a key of the source, or reports why it is left out.
+    async fn store(&mut self, name: KeyName, value: Result<Value, String>) -> Result<(), Failure> {
+        self.count_key();
+        match key_for(&name).and_then(|key| Ok((key, value?))) {
+            Ok((key, mut value)) => {
+                self.open(name.database).await?;
+                self.fit_formats(&mut value).await?;
+                value.losses.iter().for_each(|loss| self.report.differs(*loss, &name));
+                self.upload.add(name, &key, Some(value), &mut self.report).await
+            }
+            Err(why) => {
+                self.report.fail(format!("{name}: {why}"));
+                Ok(())
+            }
+        }
+    }
+
+    /// Leaves out the groups and counters of a stream if the cluster has not been upgraded to store them.
+    async fn fit_formats(&mut self, value: &mut Value) -> Result<(), Failure> {
+        let Content::Elements(elements) = &mut value.content else { return Ok(()) };
+        if !entries::needs_level_3(elements) {
+            return Ok(());
+        }
+        if self.takes_groups.is_none() {
+            let level = self.client.upgrade_status().await?["level"].as_u64().unwrap_or(0);
+            // A new cluster is at level 0 for a moment. It then waits for its level when it gets the row.
+            self.takes_groups = (level > 0).then_some(level >= GROUPS_FROM.into());
+        }
+        if self.takes_groups == Some(false) {
+            value.losses.extend(groups::exist_in(elements).then_some(Difference::Groups));
+            *elements = stream::without_groups(elements).into();
+        }
+        Ok(())
+    }
+
+    /// Deletes a key that the source does not have, if an import of the same source wrote it.
+    async fn delete(&mut self, name: KeyName) -> Result<(), Failure> {
+        // A key that Gramme cannot store is not here.
+        let Ok(key) = key_for(&name) else { return Ok(()) };
+        self.upload.add(name, &key, None, &mut self.report).await
+    }
+
+    /// Waits until the cluster has all rows so far.
+    async fn flush(&mut self) -> Result<(), Failure> {
+        self.upload.flush(&mut self.report).await
+    }
+
+    /// Gives the bucket of a database the mode that Redis clients expect.
+    async fn open(&mut self, database: usize) -> Result<(), Failure> {
+        if std::mem::replace(&mut self.is_open[database], true) {
+            return Ok(());
+        }
+        let bucket = BUCKETS_OF_DATABASES[database];
+        if self.client.bucket(bucket).await?["mode"] == "lww" {
+            return Ok(());
+        }
+        if self.client.list(bucket, Listing::default())?.next().await?.is_some() {
+            return Err(Failure::failed(format!(
+                "bucket {bucket} keeps siblings and has keys, so Redis clients cannot use it as database {database}: empty it first"
+            )));
+        }
+        self.client.set_bucket(bucket, &json!({ "mode": "lww" })).await?;
+        Ok(())
+    }
+}
+
+/// Returns the key in Gramme, or why there can be none.
+fn key_for(name: &KeyName) -> Result<Key, String> {
+    let bucket = BUCKETS_OF_DATABASES
+        .get(name.database)
+        .ok_or_else(|| format!("Gramme has only the databases 0 to {}", DATABASES - 1))?;
+    Key::new(bucket, &name.key)
+        .map_err(|_| format!("a key has 1 to {KEY_BYTES_MAX} bytes, and this one has {}", name.key.len()))
+}

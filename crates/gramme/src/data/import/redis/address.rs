@@ -1,0 +1,117 @@
+//! The address of a server, as `redis-cli -u` takes it.
+
+use crate::support::failure::Failure;
+use percent_encoding::percent_decode_str;
+
+/// An address such as `redis://user:password@host:6379/0`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Address {
+    pub(super) is_tls: bool,
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// The arguments of AUTH, in the order in which to try them.
+    pub(super) logins: Vec<Vec<String>>,
+    /// The only database to copy, if the address names one.
+    pub(super) database: Option<usize>,
+}
+
+impl Address {
+    /// Returns whether a text is meant as the address of a server, and not as the name of a file.
+    pub(crate) fn is_meant(text: &str) -> bool {
+        text.split_once("://").is_some_and(|(scheme, _)| uses_tls(scheme).is_some())
+    }
+
+    /// Returns whether a text looks like HOST:PORT, without a scheme.
+    pub(crate) fn lacks_scheme(text: &str) -> bool {
+        text.rsplit_once(':').is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
+    }
+
+    pub(crate) fn read(text: &str) -> Result<Address, Failure> {
+        let bad = |why: &str| {
+            // The address may hold a password, so the sentence does not repeat it.
+            Failure::usage(format!(
+                "the address of the server has {why}: write redis://HOST:PORT, or redis://USER:PASSWORD@HOST:PORT/DATABASE"
+            ))
+        };
+        let (scheme, rest) = text.split_once("://").ok_or_else(|| bad("no scheme"))?;
+        let is_tls = uses_tls(scheme).ok_or_else(|| bad("an unknown scheme"))?;
+        // The login comes off first, since a password may contain any character.
+        let (logins, rest) =
+            rest.rsplit_once('@').map_or((Vec::new(), rest), |(login, rest)| (logins(login), rest));
+        let (place, database) = match rest.split_once('/').unwrap_or((rest, "")) {
+            (place, "") => (place, None),
+            (place, number) => {
+                (place, Some(number.parse().map_err(|_| bad("a database that is no number"))?))
+            }
+        };
+        let (host, port) = match place.rsplit_once(':') {
+            Some((host, port)) if !port.ends_with(']') => {
+                (host, port.parse().map_err(|_| bad("a port that is no number"))?)
+            }
+            _ => (place, PORT),
+        };
+        let host = plain_host(host);
+        if host.is_empty() {
+            return Err(bad("no host"));
+        }
+        Ok(Address { is_tls, host, port, logins, database })
+    }
+
+    /// Returns the address of another node of the same Redis Cluster. An empty host means the same machine.
+    pub(super) fn at(&self, host: &str, port: u16) -> Address {
+        let host = if host.is_empty() { self.host.clone() } else { plain_host(host) };
+        Address { host, port, ..self.clone() }
+    }
+
+    /// Returns the address without its login, for people and as the name of the server.
+    pub(super) fn shown(&self) -> String {
+        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
+        format!("{host}:{}", self.port)
+    }
+}
+
+fn uses_tls(scheme: &str) -> Option<bool> {
+    match &*scheme.to_ascii_lowercase() {
+        "redis" | "valkey" => Some(false),
+        "rediss" | "valkeys" => Some(true),
+        _ => None,
+    }
+}
+
+fn plain_host(host: &str) -> String {
+    host.trim_matches(['[', ']']).to_ascii_lowercase()
+}
+
+fn logins(login: &str) -> Vec<Vec<String>> {
+    let decoded = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
+    match login.split_once(':') {
+        Some(("", password)) => vec![vec![decoded(password)]],
+        Some((user, password)) => vec![vec![decoded(user), decoded(password)]],
+        // One word is a password for redis-cli, and a user without a password for most libraries.
+        None => vec![vec![decoded(login)], vec![decoded(login), String::new()]],
+    }
+}
+
+const PORT: u16 = 6379;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_taken_as_people_write_them() {
+        let read = |text: &str| Address::read(text).unwrap();
+        assert_eq!(read("redis://Cache.local").shown(), "cache.local:6379");
+        assert_eq!(read("valkey://[::1]:7000/").shown(), "[::1]:7000");
+        assert_eq!(read("redis://[::1]").shown(), "[::1]:6379");
+        let all = read("rediss://ann:p%40ss:w/rd@h:1/3");
+        assert_eq!((all.is_tls, all.database), (true, Some(3)));
+        assert_eq!(all.logins, [["ann", "p@ss:w/rd"]]);
+        assert_eq!(read("redis://:secret@h").logins, [["secret"]]);
+        assert_eq!(read("redis://secret@h").logins, [&["secret"][..], &["secret", ""]]);
+        for bad in ["redis://", "redis://h:x", "redis://h/x", "redis://secret@", "http://secret@h"] {
+            let why = Address::read(bad).unwrap_err();
+            assert!(!why.sentence().contains("secret"), "{}", why.sentence());
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! `gramme import dump.rdb`: copies the keys of a dump of Redis. The checksum of a dump stands at its end, so the command reads it
+//! whole before it stores anything.
+//!
+//! Keys that a dump lacks stay: it may be one of several, as those of a Redis Cluster are.
+
+use super::copy::{self, Value};
+use super::report::{Difference, KeyName};
+use super::source::{Answer, Source};
+use super::{Options, Run};
+use crate::data::import::LONG_BYTES;
+use crate::support::clock::now_ms;
+use crate::support::failure::Failure;
+use crate::support::output::counted;
+use crate::support::progress::Progress;
+use bytes::Bytes;
+use gramme_client::Client;
+use gramme_core::limits::DATABASES;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Stdio;
+use tokio::process::{Child, Command};
+
+/// Returns whether a file is meant as a dump, by its name or its first bytes.
+pub(crate) fn is_meant(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    name.split('.').skip(1).any(|end| end.eq_ignore_ascii_case("rdb"))
+        || file.is_file()
+            && head_of(file).is_ok_and(|head| head.starts_with(REDIS) || head.starts_with(VALKEY))
+}
+
+fn head_of(file: &Path) -> io::Result<Vec<u8>> {
+    let mut head = Vec::new();
+    File::open(file)?.take(16).read_to_end(&mut head)?;
+    Ok(head)
+}
+
+/// Copies the keys of a dump, and prints the report. With `--from`, they count as imported from that server.
+pub(crate) async fn import(
+    client: &Client,
+    file: &Path,
+    options: &Options,
+    is_json: bool,
+) -> Result<(), Failure> {
+    if options.allow_empty {
+        return Err(Failure::usage("--allow-empty is for servers: keys that a dump lacks are never deleted"));
+    }
+    let mut owners = options.earlier_addresses()?;
+    owners.push(ANY_DUMP.to_owned());
+    let databases = look_through(file, is_json).await?;
+    let mut run = Run::begin(client, &owners, is_json)?;
+    for database in databases.range(..DATABASES) {
+        run.open(*database).await?;
+    }
+    let (mut dump, mut expired) = (Dump::open(file)?, 0);
+    let changed =
+        |why| Failure::failed(format!("{} has changed meanwhile ({why}): import it again", file.display()));
+    while let Some(dumped) = dump.next().await.map_err(changed)? {
+        let name = dumped.name.clone();
+        if let Some(value) = dumped.value(now_ms()).transpose() {
+            run.store(name, value).await?;
+        } else {
+            expired += 1;
+            run.count_key();
+            // An earlier dump may have brought the key with a longer time to live.
+            run.delete(name).await?;
+        }
+    }
+    dump.remarks.into_iter().for_each(|remark| run.report.remark(remark));
+    if expired > 0 {
+        run.report
+            .remark(format!("{} expired since the dump was made", counted(expired, "key has", "keys have")));
+    }
+    run.end(&format!("in {}", file.display()), options, is_json).await
+}
+
+/// Reads a dump to its end, and returns its databases.
+async fn look_through(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Failure> {
+    let refused = |why: &str| Failure::failed(format!("{} {why}; nothing was stored", file.display()));
+    let unreadable = |e| Failure::io("cannot read", file, &e);
+    let about = file.metadata().map_err(unreadable)?;
+    if !about.is_file() {
+        return Err(refused("is no file that can be read twice: name the dump itself"));
+    }
+    match head_of(file).map_err(unreadable)? {
+        head if head.starts_with(REDIS) => {}
+        head if head.starts_with(VALKEY) => {
+            return Err(refused(&format!("is in the format of Valkey 9 or later: {BY_SERVER}")));
+        }
+        _ => return Err(refused("does not begin as a dump of Redis does: if it is compressed, unpack it")),
+    }
+    let mut progress = Progress::begin(None, is_json);
+    if !is_json && about.len() > LONG_BYTES {
+        progress.remark("reading the dump to its end before anything is stored");
+    }
+    let (mut dump, mut databases, mut keys) = (Dump::open(file)?, BTreeSet::new(), 0);
+    let whole = loop {
+        match dump.next().await {
+            Ok(Some(key)) => databases.insert(key.name.database),
+            Ok(None) => break Ok(databases),
+            Err(why) => break Err(why),
+        };
+        keys += 1;
+        progress.at(keys, 0);
+    };
+    progress.end();
+    let keys = counted(keys, "key", "keys");
+    whole.map_err(|why| {
+        refused(&format!("cannot be read after {keys} ({why}): copy it again, or {BY_SERVER}"))
+    })
+}
+
+/// A dump that another process parses: see [`super::parser`].
+struct Dump {
+    messages: Source,
+    remarks: BTreeSet<String>,
+    _parser: Child,
+}
+
+/// A key of a dump.
+struct Dumped {
+    name: KeyName,
+    kind: Bytes,
+    expires_ms: Option<u64>,
+    has_field_ttls: bool,
+    stream: Answer,
+    content: Answer,
+}
+
+impl Dump {
+    fn open(file: &Path) -> Result<Dump, Failure> {
+        let open = || -> io::Result<Dump> {
+            let (ours, theirs) = UnixStream::pair()?;
+            ours.set_nonblocking(true)?;
+            let mut parser = Command::new(std::env::current_exe()?);
+            parser.args(["import", "--parse-dump", "--"]).arg(file).kill_on_drop(true);
+            parser.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
+            let messages =
+                Source::over(Box::new(tokio::net::UnixStream::from_std(ours)?), file.display().to_string());
+            Ok(Dump { messages, remarks: BTreeSet::new(), _parser: parser.spawn()? })
+        };
+        open().map_err(|e| Failure::io("cannot start the parser for", file, &e))
+    }
+
+    /// Returns the next key, or `None` at the end of a whole dump.
+    async fn next(&mut self) -> Result<Option<Dumped>, String> {
+        loop {
+            match self.messages.read_reply().await {
+                Ok(Answer::Nothing) => return Ok(None),
+                Ok(Answer::Text(remark)) => {
+                    self.remarks.insert(String::from_utf8_lossy(&remark).into_owned())
+                }
+                Ok(Answer::Refused(why)) => return Err(why),
+                other => {
+                    return other
+                        .ok()
+                        .and_then(Dumped::parse)
+                        .map(Some)
+                        .ok_or_else(|| "it is damaged".to_owned());
+                }
+            };
+        }
+    }
+}
+
+impl Dumped {
+    fn parse(message: Answer) -> Option<Dumped> {
+        let [database, key, kind, expires_ms, has_field_ttls, stream, content] =
+            <[Answer; 7]>::try_from(message.list()?).ok()?;
+        Some(Dumped {
+            name: KeyName { database: database.number()?.try_into().ok()?, key: key.text()? },
+            kind: kind.text()?,
+            expires_ms: expires_ms.number().map(|at| at.max(0) as u64),
+            has_field_ttls: has_field_ttls.number()? != 0,
+            stream,
+            content,
+        })
+    }
+
+    /// Returns the value, or why it cannot be stored. `None` if the key has expired, or all its fields have.
+    fn value(self, now_ms: u64) -> Result<Option<Value>, String> {
+        let ttl_ms = self.expires_ms.map(|at| at.saturating_sub(now_ms));
+        if ttl_ms == Some(0) {
+            return Ok(None);
+        }
+        copy::check_type(&self.kind)?;
+        if let Answer::Refused(why) = self.content {
+            return Err(why);
+        }
+        let losses = Vec::from_iter(self.has_field_ttls.then_some(Difference::FieldTtls));
+        let content = copy::content(&self.kind, self.content, &self.stream)?;
+        Ok(content.map(|content| Value { content, read_ms: now_ms, ttl_ms, losses }))
+    }
+}
+
+/// How dumps begin.
+const REDIS: &[u8] = b"REDIS00";
+const VALKEY: &[u8] = b"VALKEY0";
+/// The server from which all dumps come if the user names none. No address is written so.
+const ANY_DUMP: &str = "a dump";
+const BY_SERVER: &str = "let its server load it, and import redis://HOST:PORT";

@@ -1,0 +1,226 @@
+//! Copies a running server, or all masters of a Redis Cluster. For each database it scans the source, and then goes through the keys
+//! here that the scan has not returned: it asks the source for each once more, and deletes those that are gone.
+
+use super::copy::Value;
+use super::fetch::{Fetcher, Missing};
+use super::keyspace::FieldTtls;
+use super::report::{Difference, KeyName, Report};
+use super::servers::{Database, Servers};
+use super::source::Answer;
+use super::topology::Redirect;
+use super::{Address, Options, Run};
+use crate::data::import::Seen;
+use crate::support::failure::Failure;
+use bytes::Bytes;
+use gramme_client::{Client, Listing};
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use gramme_core::limits::DATABASES;
+use std::collections::BTreeMap;
+
+/// Copies the keys of a server, and prints the report.
+pub(crate) async fn import(
+    client: &Client,
+    seed: &Address,
+    options: &Options,
+    is_json: bool,
+) -> Result<(), Failure> {
+    if let Some(database @ DATABASES..) = seed.database {
+        return Err(Failure::usage(no_such_database(database)));
+    }
+    let mut owners = options.earlier_addresses()?;
+    let (mut servers, mut report) = (Servers::new(seed), Report::default());
+    let mut databases = servers.survey(&mut report).await?;
+    owners.extend(servers.names());
+    let mut run = Run { report, ..Run::begin(client, &owners, is_json)? };
+    for database in databases.split_off(&DATABASES).into_keys() {
+        run.report.fail(no_such_database(database));
+    }
+    for number in seed.database.map_or(0..DATABASES, |only| only..only + 1) {
+        let Database { masters, field_ttls } = databases.remove(&number).unwrap_or(Database::EMPTY);
+        let mut sync =
+            DatabaseSync { run: &mut run, servers: &mut servers, number, field_ttls, seen: Seen::default() };
+        let keys_before = sync.run.report.keys;
+        for master in &masters {
+            sync.scan(master).await?;
+        }
+        sync.run.flush().await?;
+        // A server that restarts without persistence comes back empty, and the copy here may be the only one.
+        let may_delete = options.allow_empty || sync.run.report.keys > keys_before;
+        sync.check_unseen(may_delete).await?;
+    }
+    servers.check_slots(&mut run.report).await?;
+    run.end(&format!("at {}", seed.shown()), options, is_json).await
+}
+
+fn no_such_database(database: usize) -> String {
+    format!("database {database}: Gramme has only the databases 0 to {}", DATABASES - 1)
+}
+
+/// The import of one database.
+struct DatabaseSync<'r, 'c> {
+    run: &'r mut Run<'c>,
+    servers: &'r mut Servers,
+    number: usize,
+    field_ttls: FieldTtls,
+    /// The keys that were stored, or reported as left out.
+    seen: Seen,
+}
+
+impl DatabaseSync<'_, '_> {
+    async fn scan(&mut self, master: &Address) -> Result<(), Failure> {
+        let mut cursor = Bytes::from_static(b"0");
+        loop {
+            let source = self.servers.connection(master).await.map_err(Failure::failed)?;
+            if !source.select(self.number).await? {
+                let why = format!("{} lists database {}, and refuses to select it", source.name, self.number);
+                return Err(Failure::failed(why));
+            }
+            let reply = source.ask(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]).await?;
+            let (next, mut keys) = scan_page(&reply).ok_or_else(|| source.cannot_go_on(&reply, "SCAN"))?;
+            keys.sort_unstable();
+            keys.dedup();
+            keys.retain(|key| !self.seen.contains(key));
+            for batch in keys.chunks(BATCH_KEYS) {
+                // Keys that have gone stay unseen, so `check_unseen` deletes them.
+                self.copy(master, batch.to_vec()).await?;
+            }
+            if next == "0" {
+                return Ok(());
+            }
+            cursor = next;
+        }
+    }
+
+    /// Deletes the keys here that the source no longer has, and copies those that the scan missed because they were written or
+    /// moved meanwhile.
+    async fn check_unseen(&mut self, may_delete: bool) -> Result<(), Failure> {
+        let seed = self.servers.seed.clone();
+        let mut list = self.run.client.list(BUCKETS_OF_DATABASES[self.number], Listing::default())?;
+        let (mut unseen, mut is_last) = (Vec::new(), false);
+        while !is_last {
+            let entry = list.next().await?;
+            is_last = entry.is_none();
+            unseen.extend(entry.map(|entry| entry.key).filter(|key| !self.seen.contains(key)));
+            if unseen.is_empty() || unseen.len() < BATCH_KEYS && !is_last {
+                continue;
+            }
+            for key in self.copy(&seed, std::mem::take(&mut unseen)).await? {
+                let name = KeyName { database: self.number, key };
+                if may_delete {
+                    self.run.delete(name).await?;
+                } else {
+                    self.run.report.differs(Difference::Emptied, &name);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies keys from a server, or from those to which it redirects. Returns the keys that do not exist.
+    async fn copy(&mut self, server: &Address, keys: Vec<Bytes>) -> Result<Vec<Bytes>, Failure> {
+        let first = Redirect { host: server.host.clone(), port: server.port, is_ask: false };
+        let mut rest = Rest { gone: Vec::new(), redirected: BTreeMap::from([(first, keys)]) };
+        for _ in 0..=REDIRECTS_MAX {
+            for (target, keys) in std::mem::take(&mut rest.redirected) {
+                self.copy_from(&server.at(&target.host, target.port), target.is_ask, keys, &mut rest).await?;
+            }
+        }
+        for key in std::mem::take(&mut rest.redirected).into_values().flatten() {
+            let why = "the masters disagree on which of them has it: import again".to_owned();
+            self.settle(key, Err(Missing::Failed(why)), &mut rest).await?;
+        }
+        Ok(rest.gone)
+    }
+
+    async fn copy_from(
+        &mut self,
+        server: &Address,
+        is_asking: bool,
+        keys: Vec<Bytes>,
+        rest: &mut Rest,
+    ) -> Result<(), Failure> {
+        let field_ttls = self.field_ttls;
+        let inspected = match self.servers.connection(server).await {
+            Ok(source) => match source.select(self.number).await? {
+                true => Fetcher { source, is_asking, field_ttls }.inspect(&keys).await?,
+                false => keys.iter().map(|_| Err(Missing::Gone)).collect(),
+            },
+            Err(why) => keys.iter().map(|_| Err(Missing::Failed(why.clone()))).collect(),
+        };
+        let (mut batches, mut bytes) = (Vec::<Vec<_>>::new(), 0);
+        for (key, typed) in keys.into_iter().zip(inspected) {
+            let typed = match typed {
+                Ok(typed) => typed,
+                Err(missing) => {
+                    self.settle(key, Err(missing), rest).await?;
+                    continue;
+                }
+            };
+            let size = typed.size.clone().unwrap_or_else(|why| {
+                self.run.report.remark_once("size", format!("{why}, so fewer keys were read at a time"));
+                ASSUMED_KEY_BYTES
+            });
+            bytes += size;
+            match batches.last_mut() {
+                Some(batch) if bytes <= BATCH_BYTES => batch.push(typed),
+                _ => {
+                    batches.push(vec![typed]);
+                    bytes = size;
+                }
+            }
+        }
+        for batch in batches {
+            let source = self.servers.connection(server).await.map_err(Failure::failed)?;
+            let mut fetcher = Fetcher { source, is_asking, field_ttls: self.field_ttls };
+            let values = fetcher.read(&batch).await?;
+            self.field_ttls = fetcher.field_ttls;
+            for (typed, value) in batch.into_iter().zip(values) {
+                self.settle(typed.key, value, rest).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn settle(
+        &mut self,
+        key: Bytes,
+        outcome: Result<Value, Missing>,
+        rest: &mut Rest,
+    ) -> Result<(), Failure> {
+        let value = match outcome {
+            Ok(value) => Ok(value),
+            Err(Missing::Failed(why)) => Err(why),
+            Err(Missing::Gone) => {
+                rest.gone.push(key);
+                return Ok(());
+            }
+            Err(Missing::Redirected(target)) => {
+                rest.redirected.entry(target).or_default().push(key);
+                return Ok(());
+            }
+        };
+        self.seen.insert(&key);
+        self.run.store(KeyName { database: self.number, key }, value).await
+    }
+}
+
+/// The keys of a batch that were neither stored nor reported.
+struct Rest {
+    gone: Vec<Bytes>,
+    redirected: BTreeMap<Redirect, Vec<Bytes>>,
+}
+
+/// Returns the next cursor and the keys of a reply to SCAN.
+fn scan_page(reply: &Answer) -> Option<(Bytes, Vec<Bytes>)> {
+    let [cursor, keys] = <[Answer; 2]>::try_from(reply.clone().list()?).ok()?;
+    Some((cursor.text()?, keys.texts()?))
+}
+
+const SCAN_COUNT: &[u8] = b"1000";
+/// How many keys are inspected in one pipeline.
+const BATCH_KEYS: usize = 100;
+/// Keys with this much memory at the server are read in one pipeline.
+const BATCH_BYTES: i64 = 8 << 20;
+/// The size of a key if the server does not say.
+const ASSUMED_KEY_BYTES: i64 = 1 << 20;
+const REDIRECTS_MAX: usize = 5;

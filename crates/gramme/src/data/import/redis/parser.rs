@@ -1,0 +1,255 @@
+//! Parses a dump, in a process of its own. The parser is Redis's own, in C: it prints to stdout as it likes, and a damaged file may
+//! crash it. The process tells its parent what it finds, in RESP, over the socket that it has as stdin:
+//!
+//! ```text
+//! a list     a key: its database, name, type, when it expires or nothing, whether fields of it expire, what XINFO would say of a
+//!            stream, and what a server would answer when it is read
+//! a text     a remark for the user
+//! an error   why the dump cannot be read to its end
+//! nothing    the end of a whole dump
+//! ```
+
+mod stream;
+
+use super::copy::TOO_LARGE;
+use crate::support::clock::now_ms;
+use crate::support::failure::Failure;
+use gramme_core::limits::COLLECTION_BYTES_MAX;
+use librdb::{
+    DataType, KeyInfo, Parser, RdbError, RdbHandlers, Result, StreamConsumerMeta, StreamGroupMeta, StreamId,
+    StreamMeta, StreamPendingEntry,
+};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
+use stream::StreamInfo;
+
+pub(crate) fn parse(dump: &Path) -> std::result::Result<(), Failure> {
+    let parent = BufWriter::new(File::from(io::stdin().as_fd().try_clone_to_owned()?));
+    let keys = Keys { parent, database: 0, key: ParsedKey::default() };
+    let mut parser = Parser::new(keys).map_err(|e| Failure::failed(e.to_string()))?;
+    let parsed = parser.parse_file(dump);
+    let mut parent = parser.into_handler().parent;
+    match parsed {
+        Ok(()) => parent.write_all(NOTHING)?,
+        Err(error) => write!(parent, "-{}\r\n", cause(&error.to_string()))?,
+    }
+    Ok(parent.flush()?)
+}
+
+/// Returns an error of the parser without the codes and the names of functions before it.
+fn cause(error: &str) -> &str {
+    let line = error.lines().next().unwrap_or_default();
+    let words = line.rsplit("] ").next().unwrap_or(line);
+    words.rsplit("): ").next().unwrap_or(words)
+}
+
+struct Keys {
+    parent: BufWriter<File>,
+    database: i32,
+    key: ParsedKey,
+}
+
+/// The key that is being parsed.
+#[derive(Default)]
+struct ParsedKey {
+    name: Vec<u8>,
+    kind: Vec<u8>,
+    expires_ms: Option<i64>,
+    parts: Parts,
+    /// The fields so far of a stream's entry.
+    entry: Parts,
+    has_expiring_fields: bool,
+    stream: StreamInfo,
+}
+
+/// The parts of a list in RESP.
+#[derive(Default)]
+struct Parts {
+    encoded: Vec<u8>,
+    count: usize,
+}
+
+impl Parts {
+    /// Adds a text, unless there is too much already.
+    fn text(&mut self, text: &[u8]) {
+        if !self.is_too_large() {
+            self.encoded.extend([format!("${}\r\n", text.len()).as_bytes(), text, b"\r\n"].concat());
+            self.count += 1;
+        }
+    }
+
+    /// Adds the name of a field. The caller adds its value.
+    fn name(&mut self, name: &str) -> &mut Parts {
+        self.text(name.as_bytes());
+        self
+    }
+
+    fn id(&mut self, id: &StreamId) {
+        self.text(format!("{}-{}", id.ms, id.seq).as_bytes());
+    }
+
+    fn number(&mut self, number: i64) {
+        if !self.is_too_large() {
+            self.encoded.extend(format!(":{number}\r\n").as_bytes());
+            self.count += 1;
+        }
+    }
+
+    fn list(&mut self, list: &Parts) {
+        if !self.is_too_large() {
+            self.encoded.extend(format!("*{}\r\n", list.count).as_bytes());
+            self.encoded.extend(&list.encoded);
+            self.count += 1;
+        }
+    }
+
+    fn is_too_large(&self) -> bool {
+        self.encoded.len() > ENCODED_BYTES_MAX
+    }
+}
+
+impl Keys {
+    fn add(&mut self, texts: &[&[u8]]) -> Result<()> {
+        texts.iter().for_each(|text| self.key.parts.text(text));
+        Ok(())
+    }
+
+    fn remark(&mut self, text: &str) -> io::Result<()> {
+        write!(self.parent, "+{text}\r\n")
+    }
+
+    fn send_key(&mut self) -> io::Result<()> {
+        let ParsedKey { name, kind, expires_ms, parts, has_expiring_fields, stream, .. } =
+            std::mem::take(&mut self.key);
+        let (parent, mut names) = (&mut self.parent, Parts::default());
+        names.text(&name);
+        names.text(&kind);
+        write!(parent, "*7\r\n:{}\r\n", self.database)?;
+        parent.write_all(&names.encoded)?;
+        match expires_ms {
+            Some(at) => write!(parent, ":{at}\r\n")?,
+            None => parent.write_all(NOTHING)?,
+        }
+        write!(parent, ":{}\r\n", u8::from(has_expiring_fields))?;
+        let (is_string, info) = (kind == b"string", stream.finish());
+        if parts.is_too_large()
+            || info.is_too_large()
+            || is_string && parts.encoded.len() > COLLECTION_BYTES_MAX as usize
+        {
+            return write!(parent, "*0\r\n-{TOO_LARGE}\r\n");
+        }
+        write!(parent, "*{}\r\n", info.count)?;
+        parent.write_all(&info.encoded)?;
+        if !is_string {
+            write!(parent, "*{}\r\n", parts.count)?;
+        }
+        parent.write_all(&parts.encoded)
+    }
+}
+
+impl RdbHandlers for Keys {
+    fn handle_new_db(&mut self, number: i32) -> Result<()> {
+        self.database = number;
+        Ok(())
+    }
+
+    fn handle_new_key(&mut self, name: &[u8], info: &KeyInfo) -> Result<()> {
+        let kind = match info.data_type {
+            DataType::String => "string",
+            DataType::List => "list",
+            DataType::Set => "set",
+            DataType::Zset => "zset",
+            DataType::Hash => "hash",
+            DataType::Stream => "stream",
+            DataType::Array => "array",
+            _ => "like this one",
+        };
+        self.key = ParsedKey {
+            name: name.to_vec(),
+            kind: kind.into(),
+            expires_ms: info.expire_time_ms,
+            ..ParsedKey::default()
+        };
+        Ok(())
+    }
+
+    fn handle_end_key(&mut self) -> Result<()> {
+        self.send_key().map_err(RdbError::handler)
+    }
+
+    fn handle_string_value(&mut self, value: &[u8]) -> Result<()> {
+        self.add(&[value])
+    }
+
+    fn handle_list_item(&mut self, item: &[u8]) -> Result<()> {
+        self.add(&[item])
+    }
+
+    fn handle_set_member(&mut self, member: &[u8]) -> Result<()> {
+        self.add(&[member])
+    }
+
+    fn handle_hash_field(&mut self, field: &[u8], value: &[u8], expires_ms: i64) -> Result<()> {
+        if expires_ms > 0 && expires_ms.unsigned_abs() <= now_ms() {
+            return Ok(());
+        }
+        self.key.has_expiring_fields |= expires_ms > 0;
+        self.add(&[field, value])
+    }
+
+    fn handle_zset_member(&mut self, member: &[u8], score: f64) -> Result<()> {
+        self.add(&[member, format!("{score:?}").as_bytes()])
+    }
+
+    fn handle_stream_item(&mut self, id: &StreamId, field: &[u8], value: &[u8], left: i64) -> Result<()> {
+        self.key.entry.text(field);
+        self.key.entry.text(value);
+        if left == 0 {
+            let mut entry = Parts::default();
+            entry.id(id);
+            entry.list(&std::mem::take(&mut self.key.entry));
+            self.key.parts.list(&entry);
+        }
+        Ok(())
+    }
+
+    fn handle_stream_metadata(&mut self, meta: &StreamMeta) -> Result<()> {
+        self.key.stream.set_counters(meta);
+        Ok(())
+    }
+
+    fn handle_stream_new_cgroup(&mut self, name: &[u8], meta: &StreamGroupMeta) -> Result<()> {
+        self.key.stream.begin_group(name, meta);
+        Ok(())
+    }
+
+    fn handle_stream_cgroup_pending_entry(&mut self, entry: &StreamPendingEntry) -> Result<()> {
+        self.key.stream.add_pending(entry);
+        Ok(())
+    }
+
+    fn handle_stream_new_consumer(&mut self, name: &[u8], meta: &StreamConsumerMeta) -> Result<()> {
+        self.key.stream.begin_consumer(name, meta);
+        Ok(())
+    }
+
+    fn handle_stream_consumer_pending_entry(&mut self, id: &StreamId) -> Result<()> {
+        self.key.stream.assign(id);
+        Ok(())
+    }
+
+    fn handle_module(&mut self, name: &[u8], _: usize) -> Result<()> {
+        self.key.kind = name.to_vec();
+        Ok(())
+    }
+
+    fn handle_function(&mut self, _: &[u8]) -> Result<()> {
+        self.remark("the dump has functions, which Gramme does not have: use EVAL").map_err(RdbError::handler)
+    }
+}
+
+const NOTHING: &[u8] = b"$-1\r\n";
+/// A key with more than this in RESP cannot fit into a collection, so the rest of it is not kept in memory.
+const ENCODED_BYTES_MAX: usize = 2 * COLLECTION_BYTES_MAX as usize;

@@ -1,0 +1,112 @@
+//! The connections of an import: one to a single server, and one to each master of a Redis Cluster.
+
+use super::Address;
+use super::keyspace::{FieldTtls, Keyspace};
+use super::report::Report;
+use super::source::{Answer, PERMISSIONS, Source};
+use super::topology::Topology;
+use crate::support::failure::Failure;
+use std::collections::BTreeMap;
+
+pub(super) struct Servers {
+    /// The address that the user gave.
+    pub(super) seed: Address,
+    /// The connections by HOST:PORT, or why there is none.
+    connections: BTreeMap<String, Result<Source, String>>,
+    /// The Redis Cluster at the start of the run.
+    topology: Option<Topology>,
+}
+
+/// Where the keys of a database are.
+pub(super) struct Database {
+    pub(super) masters: Vec<Address>,
+    pub(super) field_ttls: FieldTtls,
+}
+
+impl Database {
+    pub(super) const EMPTY: Database = Database { masters: Vec::new(), field_ttls: FieldTtls::Absent };
+}
+
+impl Servers {
+    pub(super) fn new(seed: &Address) -> Servers {
+        Servers { seed: seed.clone(), connections: BTreeMap::new(), topology: None }
+    }
+
+    /// Returns the connection to a server, or why it cannot be opened. Each server is dialled once.
+    pub(super) async fn connection(&mut self, address: &Address) -> Result<&mut Source, String> {
+        let name = address.shown();
+        let connection = match self.connections.remove(&name) {
+            Some(known) => known,
+            None => Source::connect(address).await.map_err(|failure| failure.sentence().to_owned()),
+        };
+        self.connections.entry(name).or_insert(connection).as_mut().map_err(|why| why.clone())
+    }
+
+    /// Returns the databases that may have keys. Masters that cannot be asked go into the report.
+    pub(super) async fn survey(&mut self, report: &mut Report) -> Result<BTreeMap<usize, Database>, Failure> {
+        let seed = self.seed.clone();
+        let source = self.connection(&seed).await.map_err(Failure::failed)?;
+        let keyspace = Keyspace::discover(source, seed.database).await?;
+        let mut masters = vec![seed.clone()];
+        if keyspace.is_cluster {
+            match topology(source, &seed).await? {
+                Ok(topology) => masters.clone_from(&self.topology.insert(topology).masters),
+                Err(why) => report.fail(format!(
+                    "only this node of the Redis Cluster was scanned: {why}; its user needs {PERMISSIONS}"
+                )),
+            }
+        } else if keyspace.is_stale {
+            report.remark("the server is a replica that has lost its master, so its keys may be out of date");
+        }
+        let mut databases = BTreeMap::new();
+        for master in masters {
+            let found = match self.connection(&master).await {
+                Ok(_) if master == seed => keyspace.databases.clone(),
+                Ok(source) => Keyspace::discover(source, seed.database).await?.databases,
+                Err(why) => {
+                    report.fail(format!("the keys of a master are missing: {why}"));
+                    continue;
+                }
+            };
+            for (number, field_ttls) in found {
+                let database = databases.entry(number).or_insert(Database::EMPTY);
+                database.masters.push(master.clone());
+                database.field_ttls = database.field_ttls.max(field_ttls);
+            }
+        }
+        Ok(databases)
+    }
+
+    /// Returns HOST:PORT of the seed and of all other nodes of its Redis Cluster.
+    pub(super) fn names(&self) -> Vec<String> {
+        let others = self.topology.iter().flat_map(|topology| topology.names.iter().cloned());
+        [self.seed.shown()].into_iter().chain(others).collect()
+    }
+
+    /// Reports it if slots have moved during the run: a key may have left a master before its scan, for one that was done.
+    pub(super) async fn check_slots(&mut self, report: &mut Report) -> Result<(), Failure> {
+        let (Some(before), seed) = (self.topology.take(), self.seed.clone()) else { return Ok(()) };
+        // Only the two masters between which a slot is moving know of it.
+        for master in &before.masters {
+            // A master that cannot be reached is in the report already.
+            let Ok(source) = self.connection(master).await else { continue };
+            let why = match topology(source, &seed).await? {
+                Ok(now) if now.is_settled_since(&before) => continue,
+                Ok(_) => "slots of the Redis Cluster were moving during the import".to_owned(),
+                Err(why) => why,
+            };
+            report.fail(format!("{why}, so keys may be missing: import again when the slots are settled"));
+            break;
+        }
+        Ok(())
+    }
+}
+
+async fn topology(source: &mut Source, seed: &Address) -> Result<Result<Topology, String>, Failure> {
+    let reply = source.ask(&[b"CLUSTER", b"NODES"]).await?;
+    let parsed = match &reply {
+        Answer::Text(nodes) => Topology::parse(&String::from_utf8_lossy(nodes), seed),
+        _ => None,
+    };
+    Ok(parsed.ok_or_else(|| reply.complaint("CLUSTER NODES")))
+}

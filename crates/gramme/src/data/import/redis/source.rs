@@ -1,0 +1,107 @@
+//! A connection to the server whose keys are copied. It speaks RESP 2, which Redis, Valkey, KeyDB and Dragonfly know.
+
+use super::Address;
+use crate::support::failure::Failure;
+pub(super) use crate::support::resp_client::{Answer, Command};
+use crate::support::resp_client::{Connection, Stream};
+use rustls::pki_types::ServerName;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+pub(super) struct Source {
+    connection: Connection,
+    pub(super) name: String,
+    database: usize,
+}
+
+impl Source {
+    pub(super) fn over(stream: Box<dyn Stream>, name: String) -> Source {
+        Source { connection: Connection::over(stream), name, database: 0 }
+    }
+
+    pub(super) async fn connect(address: &Address) -> Result<Source, Failure> {
+        let mut source = Source::over(dial(address).await?, address.shown());
+        source.log_in(&address.logins).await?;
+        match source.ask(&[b"PING"]).await? {
+            Answer::Refused(why) => Err(Failure::failed(format!("{} answers: {why}", source.name))),
+            _ => Ok(source),
+        }
+    }
+
+    async fn log_in(&mut self, logins: &[Vec<String>]) -> Result<(), Failure> {
+        let mut first_refusal = None;
+        for login in logins {
+            let auth: Command<'_> =
+                [&b"AUTH"[..]].into_iter().chain(login.iter().map(String::as_bytes)).collect();
+            let Answer::Refused(why) = self.ask(&auth).await? else { return Ok(()) };
+            first_refusal.get_or_insert(why);
+        }
+        first_refusal
+            .map_or(Ok(()), |why| Err(Failure::failed(format!("{} does not let us in: {why}", self.name))))
+    }
+
+    /// Switches to a database. Returns false if the server has none with this number.
+    pub(super) async fn select(&mut self, database: usize) -> Result<bool, Failure> {
+        if database != self.database {
+            let reply = self.ask(&[b"SELECT", database.to_string().as_bytes()]).await?;
+            match reply.refusal() {
+                None => self.database = database,
+                Some(why) if NO_SUCH_DATABASE.iter().any(|words| why.contains(words)) => return Ok(false),
+                Some(_) => return Err(self.cannot_go_on(&reply, &format!("SELECT {database}"))),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the failure for an unexpected reply to a command without which there is no import.
+    pub(super) fn cannot_go_on(&self, reply: &Answer, command: &str) -> Failure {
+        let advice = if reply.refusal().is_some_and(|why| why.contains("NOPERM")) {
+            format!("give its user the permissions {PERMISSIONS}")
+        } else {
+            "import again if that passes, or import a dump".to_owned()
+        };
+        Failure::failed(format!("{}: {}: {advice}", self.name, reply.complaint(command)))
+    }
+
+    /// Sends one command and returns its reply.
+    pub(super) async fn ask(&mut self, command: &[&[u8]]) -> Result<Answer, Failure> {
+        let mut replies = self.ask_all(&[command.to_vec()]).await?;
+        Ok(replies.pop().unwrap_or(Answer::Nothing))
+    }
+
+    /// Sends a pipeline. Returns one reply for each command.
+    pub(super) async fn ask_all(&mut self, commands: &[Command<'_>]) -> Result<Vec<Answer>, Failure> {
+        let replies = self.connection.exchange(commands).await;
+        replies.map_err(|e| Failure::failed(format!("{} broke off: {e}; import again to go on", self.name)))
+    }
+
+    pub(super) async fn read_reply(&mut self) -> io::Result<Answer> {
+        self.connection.read_reply().await
+    }
+}
+
+async fn dial(address: &Address) -> Result<Box<dyn Stream>, Failure> {
+    let unreachable = |why: String| Failure::failed(format!("{} cannot be reached: {why}", address.shown()));
+    let dialled = timeout(DIAL_TIMEOUT, TcpStream::connect((&*address.host, address.port))).await;
+    let socket = dialled.map_err(|_| unreachable("it does not answer".into()))?;
+    let socket = socket.map_err(|e| unreachable(e.to_string()))?;
+    socket.set_nodelay(true).map_err(|e| unreachable(e.to_string()))?;
+    if !address.is_tls {
+        return Ok(Box::new(socket));
+    }
+    let host = ServerName::try_from(address.host.clone()).map_err(|e| unreachable(e.to_string()))?;
+    let tls = TlsConnector::from(Arc::new(crate::support::tls::trusting(None)?));
+    let connected = timeout(DIAL_TIMEOUT, tls.connect(host, socket)).await;
+    let connected = connected.map_err(|_| unreachable("it does not speak TLS: write redis://".into()))?;
+    Ok(Box::new(connected.map_err(|e| unreachable(format!("{e}; SSL_CERT_FILE names other authorities")))?))
+}
+
+/// The ACL rules that allow every command of an import.
+pub(super) const PERMISSIONS: &str = "~* +@read +@connection +@transaction +info +cluster|nodes";
+/// How servers refuse a SELECT of a database that they do not have.
+const NO_SUCH_DATABASE: [&str; 2] = ["DB index", "not allowed in cluster mode"];
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);

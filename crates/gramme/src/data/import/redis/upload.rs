@@ -1,0 +1,218 @@
+//! Sends rows to the cluster in batches, several at a time. The cluster changes a key only for the source whose import wrote it last,
+//! its *owner*. A source may have had several addresses, so rows that the cluster keeps out are sent again for each other address.
+
+use super::copy::{Value, encode_row};
+use super::report::{Difference, KeyName, Report};
+use crate::backup::retryable;
+use crate::data::import::store::Waits;
+use crate::support::failure::Failure;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use gramme_client::{Client, Error, Restoring};
+use gramme_core::Key;
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use indexmap::IndexSet;
+use serde_json::Value as Json;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+pub(super) struct Upload {
+    client: Client,
+    owners: Arc<[Restoring]>,
+    /// The number of the last row.
+    number: u64,
+    writes: Batch,
+    deletes: Batch,
+    in_flight: JoinSet<Result<Outcome, Failure>>,
+}
+
+#[derive(Default)]
+struct Batch {
+    rows: Vec<(KeyName, Bytes)>,
+    bytes: usize,
+}
+
+/// What the cluster did with a batch.
+#[derive(Default)]
+struct Outcome {
+    is_delete: bool,
+    rows: u64,
+    changed: u64,
+    /// The keys that somebody else wrote last.
+    kept: Vec<KeyName>,
+    failed: Vec<String>,
+}
+
+impl Upload {
+    pub(super) fn new(client: &Client, owners: &[String]) -> Result<Upload, Failure> {
+        let owners: IndexSet<u64> = owners.iter().map(|name| owner_id(name)).collect();
+        Ok(Upload {
+            client: client.clone(),
+            owners: owners.into_iter().map(Restoring::of).collect::<Result<_, _>>()?,
+            number: 0,
+            writes: Batch::default(),
+            deletes: Batch::default(),
+            in_flight: JoinSet::new(),
+        })
+    }
+
+    /// Adds the row of a key. Without a value, it deletes the key.
+    pub(super) async fn add(
+        &mut self,
+        name: KeyName,
+        key: &Key,
+        value: Option<Value>,
+        report: &mut Report,
+    ) -> Result<(), Failure> {
+        self.number += 1;
+        let is_delete = value.is_none();
+        let row = encode_row(key, value, self.number);
+        let batch = self.batch(is_delete);
+        batch.bytes += row.len();
+        batch.rows.push((name, row));
+        if batch.rows.len() >= BATCH_ROWS || batch.bytes >= BATCH_BYTES {
+            self.send(is_delete, report).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the rows so far, and waits until the cluster has all.
+    pub(super) async fn flush(&mut self, report: &mut Report) -> Result<(), Failure> {
+        self.send(false, report).await?;
+        self.send(true, report).await?;
+        self.wait_until(0, report).await
+    }
+
+    fn batch(&mut self, is_delete: bool) -> &mut Batch {
+        if is_delete { &mut self.deletes } else { &mut self.writes }
+    }
+
+    async fn send(&mut self, is_delete: bool, report: &mut Report) -> Result<(), Failure> {
+        let rows = std::mem::take(self.batch(is_delete)).rows;
+        if !rows.is_empty() {
+            self.wait_until(IN_FLIGHT_MAX - 1, report).await?;
+            self.in_flight.spawn(send_batch(self.client.clone(), self.owners.clone(), rows, is_delete));
+        }
+        Ok(())
+    }
+
+    /// Waits until at most so many batches are in flight.
+    async fn wait_until(&mut self, batches: usize, report: &mut Report) -> Result<(), Failure> {
+        while self.in_flight.len() > batches {
+            let Some(outcome) = self.in_flight.join_next().await else { break };
+            outcome.map_err(stopped)??.add_to(report);
+        }
+        Ok(())
+    }
+}
+
+impl Outcome {
+    fn add_to(self, report: &mut Report) {
+        let difference = if self.is_delete {
+            report.deleted += self.changed;
+            Difference::Extra
+        } else {
+            report.brought += self.changed;
+            report.same +=
+                self.rows.saturating_sub(self.changed + (self.kept.len() + self.failed.len()) as u64);
+            Difference::Kept
+        };
+        self.kept.iter().for_each(|name| report.differs(difference, name));
+        self.failed.into_iter().for_each(|reason| report.fail(reason));
+    }
+}
+
+async fn send_batch(
+    client: Client,
+    owners: Arc<[Restoring]>,
+    mut rows: Vec<(KeyName, Bytes)>,
+    is_delete: bool,
+) -> Result<Outcome, Failure> {
+    let mut outcome = Outcome { is_delete, rows: rows.len() as u64, ..Outcome::default() };
+    for owner in owners.iter() {
+        let body = rows.iter().map(|(_, row)| &row[..]).collect::<Vec<_>>().concat();
+        let reply = send_with_retries(&client, owner, body.into(), &mut outcome.changed).await?;
+        let kept = named_keys(&reply, "kept", "kept_keys")?;
+        for (name, entry) in named_keys(&reply, "failures", "failed")? {
+            outcome
+                .failed
+                .push(format!("{name}: {}", entry["problem"]["detail"].as_str().unwrap_or_default()));
+        }
+        rows.retain(|(name, _)| kept.iter().any(|(kept, _)| kept == name));
+        if rows.is_empty() {
+            break;
+        }
+    }
+    outcome.kept = rows.into_iter().map(|(name, _)| name).collect();
+    Ok(outcome)
+}
+
+async fn send_with_retries(
+    client: &Client,
+    owner: &Restoring,
+    body: Bytes,
+    changed: &mut u64,
+) -> Result<Json, Failure> {
+    let mut waits = Waits::new();
+    loop {
+        let reply = client.give_back(body.clone(), owner).await;
+        // A further attempt finds the keys unchanged that this one has written.
+        *changed += reply.as_ref().ok().and_then(|reply| reply["changed"].as_u64()).unwrap_or(0);
+        let is_transient =
+            reply.as_ref().map_or_else(Error::is_retryable, |reply| retryable(reply).is_some());
+        if !is_transient || !waits.pause().await {
+            return reply.map_err(stopped);
+        }
+    }
+}
+
+/// Returns the keys that the reply lists under `list`, each with its entry. They must be as many as it says under `count`.
+fn named_keys<'j>(reply: &'j Json, count: &str, list: &str) -> Result<Vec<(KeyName, &'j Json)>, Failure> {
+    let named = |entry: &'j Json| {
+        let database = BUCKETS_OF_DATABASES.iter().position(|bucket| entry["bucket"] == *bucket)?;
+        let text = entry["key"].as_str().map(|key| key.as_bytes().to_vec());
+        let key = text.or_else(|| STANDARD.decode(entry["key_base64"].as_str()?).ok())?;
+        Some((KeyName { database, key: key.into() }, entry))
+    };
+    let keys: Vec<_> = reply[list].as_array().into_iter().flatten().filter_map(named).collect();
+    if reply[count] == keys.len() {
+        Ok(keys)
+    } else {
+        Err(stopped("a node did not say which keys it left out"))
+    }
+}
+
+/// Returns the first 64 bits of the request ids of a source's writes. Stored keys carry it, so it must never change.
+fn owner_id(name: &str) -> u64 {
+    gramme_core::backup::file_checksum(format!("redis://{name}").as_bytes())
+}
+
+fn stopped(why: impl std::fmt::Display) -> Failure {
+    Failure::failed(format!("{why}; import again to go on"))
+}
+
+/// A node names at most this many of the keys that it has left out.
+const BATCH_ROWS: usize = 100;
+const BATCH_BYTES: usize = 1 << 20;
+const IN_FLIGHT_MAX: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn keys_that_released_versions_imported_keep_their_owner() {
+        assert_eq!(owner_id("10.0.0.9:6379"), 0x2c6c_f345_fdc6_4d54);
+    }
+
+    #[test]
+    fn a_reply_that_names_fewer_keys_than_it_counts_is_an_error() {
+        let failed = json!([{ "bucket": "redis-db-3", "key_base64": "/w==" }]);
+        let reply = json!({ "failures": 1, "failed": failed, "kept": 1, "kept_keys": [] });
+        let keys = named_keys(&reply, "failures", "failed").unwrap();
+        assert_eq!(keys[0].0.to_string(), "%FF (database 3)");
+        assert!(named_keys(&reply, "kept", "kept_keys").is_err());
+    }
+}

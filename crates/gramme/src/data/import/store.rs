@@ -1,0 +1,185 @@
+//! Stores one row in the cluster, and replaces what its key held before.
+
+use crate::data::put::{CONTEXT_REQUIRED, put_over};
+use crate::data::rows::{Life, Row, Stored};
+use crate::support::clock::now_ms;
+use gramme_client::{Client, ContextToken, Error, Expected, Got, Read, Write, Written};
+use gramme_core::limits::REQUEST_MS_MAX;
+use serde_json::Value as Json;
+use std::slice::Iter;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The result for one row.
+pub(super) struct Tried {
+    pub(super) line: u64,
+    pub(super) key: Vec<u8>,
+    pub(super) bytes: usize,
+    pub(super) became: Result<Became, String>,
+}
+
+/// What happened to a row that did not fail.
+pub(super) enum Became {
+    /// All values of the row are stored.
+    Stored { retried: bool },
+    /// All values of the row had expired.
+    Expired,
+}
+
+impl Row {
+    /// Returns how much memory the row needs until it is stored, in bytes. A collection counts for more.
+    pub(super) fn bytes(&self) -> usize {
+        let bytes = |value: &Stored| {
+            let weight = if value.is_collection() { COLLECTION_WEIGHT } else { 1 };
+            value.bytes.len() + weight * value.exact.as_ref().map_or(0, |exact| exact.json.len())
+        };
+        self.key.len() + self.values.iter().map(bytes).sum::<usize>()
+    }
+}
+
+/// Stores a row. It writes each value with the context that the key had before the first. So the values together
+/// replace what was there, and become siblings of each other.
+pub(super) async fn store(client: Client, bucket: String, row: Row) -> Tried {
+    let (line, bytes) = (row.line, row.bytes());
+    let became = tried(&client, &bucket, &row.key, row.values).await;
+    Tried { line, key: row.key, bytes, became }
+}
+
+async fn tried(client: &Client, bucket: &str, key: &[u8], values: Vec<Stored>) -> Result<Became, String> {
+    let words = |error: Error| error.to_string();
+    let now_ms = now_ms();
+    let living = values.into_iter().filter(|value| !matches!(value.life, Life::Until(at) if at <= now_ms));
+    let mut living: Vec<Stored> = living.collect();
+    if living.is_empty() {
+        return Ok(Became::Expired);
+    }
+    let mut waits = Waits::new();
+    let settings = match living.len() {
+        1 => Json::Null,
+        _ => loop {
+            let settings = client.bucket(bucket).await;
+            if !waits.allow_another(settings.as_ref().err()).await {
+                break settings.map_err(words)?;
+            }
+        },
+    };
+    if settings["mode"] == "lww" {
+        return Err(format!(
+            "it has {} siblings, and this bucket shows only the last written value: import it into a bucket of mode siblings",
+            living.len()
+        ));
+    }
+    let (found, mut retried) = waits.read(client, bucket, key).await.map_err(words)?;
+    let is_json = matches!(&found, Got::One(value) if value.content_type == "application/json");
+    if is_json
+        && living.iter().any(Stored::may_be_collection)
+        && let Some(kind) = client.collection_type(bucket, key).await.map_err(words)?
+    {
+        return Err(format!(
+            "the key holds a {kind}, and the file has only JSON text for it, as earlier releases exported collections: the {kind} stays; delete the key to import the text as a string"
+        ));
+    }
+    let mut context = found.context().cloned();
+    // In such a bucket, siblings of a new key need a context that has seen none of them. A first write gives it, and they
+    // replace that write.
+    let needs_first = context.is_none() && settings["require_context"] == true;
+    if needs_first {
+        living.insert(0, living[0].clone());
+    }
+    for value in living {
+        let put = match put(client, bucket, key, value, context.clone()).await.transpose() {
+            Some(put) => put,
+            None => {
+                return Err(
+                    "its node runs an earlier release, which cannot import it: upgrade all nodes".to_string()
+                );
+            }
+        };
+        let mut put = put.map(|written| written.via.retried);
+        while waits.allow_another(put.as_ref().err()).await {
+            let Err(failed) = put else { break };
+            put = failed.again().await.map(|()| true);
+        }
+        retried |= put.map_err(words)?;
+        if needs_first && context.is_none() {
+            context = waits.read(client, bucket, key).await.map_err(words)?.0.context().cloned();
+        }
+    }
+    Ok(Became::Stored { retried })
+}
+
+/// Writes one value: that of an entry in the exact form, and any other with a plain PUT. A node of an earlier release
+/// gets a plain PUT too, whose expiry is in whole seconds. Returns `None` if that would change the value.
+async fn put(
+    client: &Client,
+    bucket: &str,
+    key: &[u8],
+    value: Stored,
+    context: Option<ContextToken>,
+) -> Result<Option<Written>, Error> {
+    let write = Write { context, ..Write::default() };
+    if let Some(exact) = value.exact {
+        let written = match client.put_exact(bucket, key, exact.json.clone(), &write).await {
+            // The key was never written, so the read has given no context.
+            Err(refused) if refused.status() == Some(CONTEXT_REQUIRED) => {
+                let write = Write { expect: Some(Expected::Absent), ..write.clone() };
+                client.put_exact(bucket, key, exact.json, &write).await?
+            }
+            written => written?,
+        };
+        if written.is_some() || exact.is_required {
+            return Ok(written);
+        }
+    }
+    let ttl_seconds = match value.life {
+        Life::Usual => None,
+        Life::Forever => Some(0),
+        Life::Until(at) => Some(at.saturating_sub(now_ms()).div_ceil(1000).max(1)),
+    };
+    let write = Write { content_type: value.content_type, ttl_seconds, ..write };
+    put_over(client, bucket, key, value.bytes.into(), &write, &value.meta).await.map(Some)
+}
+
+/// The waits that a row has left. While no node can serve a call, the row waits and repeats it: all nodes may be busy or restart
+/// for a moment, and a row that fails costs the user another import.
+pub(super) struct Waits(Iter<'static, Duration>);
+
+impl Waits {
+    pub(super) fn new() -> Waits {
+        Waits(PAUSES.iter())
+    }
+
+    /// Reads a key, and says whether that took a second node. The last attempt gets more time, since the key may hold
+    /// a large collection.
+    async fn read(&mut self, client: &Client, bucket: &str, key: &[u8]) -> Result<(Got, bool), Error> {
+        let mut options = Read::default();
+        loop {
+            let read = client.get_with(bucket, key, &options).await;
+            if !self.allow_another(read.as_ref().err()).await {
+                return read.map(|(found, via)| (found, via.retried));
+            }
+            if self.0.len() == 0 {
+                options.consistency = Some(format!("timeout={REQUEST_MS_MAX}ms"));
+            }
+        }
+    }
+
+    /// Returns whether a call should be repeated, after a wait.
+    pub(super) async fn allow_another(&mut self, failed: Option<&Error>) -> bool {
+        failed.is_some_and(Error::is_retryable) && self.pause().await
+    }
+
+    /// Waits before another attempt. Returns false if there have been enough.
+    pub(super) async fn pause(&mut self) -> bool {
+        let Some(pause) = self.0.next() else { return false };
+        sleep(*pause).await;
+        true
+    }
+}
+
+/// How many times its size a collection counts. One of a MiB keeps nodes so busy that rows beside it would time out, so it
+/// is stored alone.
+const COLLECTION_WEIGHT: usize = 64;
+/// How long a row waits before each of its further attempts.
+const PAUSES: [Duration; 4] =
+    [Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];

@@ -1,0 +1,41 @@
+//! Prepares the bucket that a file is imported into.
+
+use crate::support::failure::Failure;
+use gramme_client::{Client, Listing};
+use gramme_core::bucket::BUCKETS_OF_DATABASES;
+use serde_json::json;
+
+/// Gives the unused bucket of a Redis database the mode `lww`, as the first SELECT does: once it has keys in mode
+/// `siblings`, SELECT refuses it. Fails if the file has collections and the bucket cannot hold them.
+pub(super) async fn prepare(client: &Client, bucket: &str, has_collections: bool) -> Result<(), Failure> {
+    let database = BUCKETS_OF_DATABASES.iter().position(|name| *name == bucket).filter(|number| *number > 0);
+    if database.is_none() && !has_collections {
+        return Ok(());
+    }
+    match client.bucket(bucket).await {
+        Ok(settings) if settings["mode"] == "lww" => return Ok(()),
+        Ok(_) => {}
+        // Earlier releases do not show the settings to a user with permissions for a key prefix. The nodes check each write anyway.
+        Err(error) if error.status() == Some(FORBIDDEN) => return Ok(()),
+        Err(error) => return Err(error.into()),
+    }
+    if let Some(number) = database
+        && client.list(bucket, Listing::default())?.next().await?.is_none()
+    {
+        return match client.set_bucket(bucket, &json!({ "mode": "lww" })).await {
+            Ok(_) => Ok(()),
+            Err(error) if error.status() == Some(FORBIDDEN) => Err(Failure::failed(format!(
+                "bucket {bucket} is not yet a Redis database, and this user may not change its mode: send SELECT {number} with a Redis client, then import again; nothing was stored"
+            ))),
+            Err(error) => Err(error.into()),
+        };
+    }
+    if has_collections {
+        return Err(Failure::failed(format!(
+            "the file has collections, which need mode lww, and bucket {bucket} keeps siblings: run `gramme bucket set {bucket} mode=lww`, or import into another bucket; nothing was stored"
+        )));
+    }
+    Ok(())
+}
+
+const FORBIDDEN: u16 = 403;

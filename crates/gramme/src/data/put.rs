@@ -1,0 +1,205 @@
+//! `gramme put`: writes a value from the command line or from stdin, byte for byte.
+
+use crate::data::keys::KeyArguments;
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{print_json, remark_explanation};
+use bytes::Bytes;
+use clap::Args;
+use gramme_client::{Client, ContextToken, Error, Expected, Write, Written};
+use gramme_core::limits::VALUE_BYTES_MAX;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{IsTerminal, Read};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
+
+#[derive(Args)]
+#[command(
+    after_help = "Examples:\n  gramme put carts u42 pen\n  gramme put carts u42 --content-type application/json < cart.json\n  gramme put carts u42 pen --context \"$(gramme get carts u42 --context)\"\n  gramme put sessions s1 token --ttl 3600\n\nWithout --context or --replace nothing is overwritten unseen: the value becomes a sibling of what\nis there, except in a bucket of mode lww."
+)]
+pub(crate) struct Put {
+    #[command(flatten)]
+    key: KeyArguments,
+    /// The value; it is read from stdin if it is left out
+    #[arg(allow_negative_numbers = true)]
+    value: Option<OsString>,
+    /// Replace exactly what the reader of this context saw
+    #[arg(long, value_name = "CONTEXT")]
+    context: Option<String>,
+    /// Read the key first, and replace what is there
+    #[arg(long, conflicts_with = "context")]
+    replace: bool,
+    /// The content type to store with the value [default: application/octet-stream]
+    #[arg(long, value_name = "TYPE")]
+    content_type: Option<String>,
+    /// Metadata to store with the value; may be repeated
+    #[arg(long, value_name = "NAME=TEXT", value_parser = named)]
+    meta: Vec<(String, String)>,
+    /// How long the value lives, in seconds
+    #[arg(long, value_name = "SECONDS")]
+    ttl: Option<u64>,
+    /// Override the bucket's settings for this write, such as "w=all; timeout=2s"
+    #[arg(long, value_name = "TEXT")]
+    consistency: Option<String>,
+    /// Write only if there is no value; not a lock while nodes fail
+    #[arg(long, conflicts_with_all = ["if_present", "if_match", "replace"])]
+    if_absent: bool,
+    /// Write only if there is a value
+    #[arg(long, conflicts_with_all = ["if_match", "replace"])]
+    if_present: bool,
+    /// Write only if the key still has this ETag
+    #[arg(long, value_name = "ETAG", conflicts_with = "replace")]
+    if_match: Option<String>,
+    /// Answer when enough nodes have the value in memory, before it is on their disks
+    #[arg(long)]
+    buffered: bool,
+    /// Print on stderr which nodes were asked, and when each answered
+    #[arg(long)]
+    explain: bool,
+    /// Print the new context, the acknowledgements and the node that answered, as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+impl Put {
+    pub(crate) fn run(mut self) -> Result<(), Failure> {
+        self.key.check()?;
+        let value = match self.value.take() {
+            Some(value) => {
+                remark(&value);
+                value.into_vec()
+            }
+            None => from_stdin(&self.key.name())?,
+        };
+        self.nodes.clone().with_client(|client| async move { self.put(&client, value).await })
+    }
+
+    fn expected(&self) -> Option<Expected> {
+        match &self.if_match {
+            Some(etag) => Some(Expected::Tag(quoted(etag))),
+            None if self.if_absent => Some(Expected::Absent),
+            None => self.if_present.then_some(Expected::Present),
+        }
+    }
+
+    async fn put(&self, client: &Client, value: Vec<u8>) -> Result<(), Failure> {
+        let (bucket, key) = (&self.key.bucket, self.key.key());
+        let context = match self.replace {
+            true => client.get(bucket, &key).await?.context().cloned(),
+            false => self.context.as_ref().map(ContextToken::new),
+        };
+        let write = Write {
+            context,
+            content_type: self.content_type.clone(),
+            ttl_seconds: self.ttl,
+            consistency: self.consistency.clone(),
+            expect: self.expected(),
+            buffered: self.buffered.then_some(true),
+            explain: self.explain,
+            request: None,
+        };
+        let meta = self.meta.iter().cloned().collect();
+        let written = match self.replace {
+            true => put_over(client, bucket, &key, value.into(), &write, &meta).await?,
+            false => client.put_with_meta(bucket, &key, value, &write, &meta).await?,
+        };
+        if self.explain {
+            remark_explanation(&written.via);
+        }
+        if self.json { print_json(&as_json(&written)) } else { Ok(()) }
+    }
+}
+
+/// Writes a value over what a read of the key has found. If the key was never written, the read had no context, and some
+/// buckets take no write without one. There the write is sent with the condition that the key still has no value.
+pub(crate) async fn put_over(
+    client: &Client,
+    bucket: &str,
+    key: &[u8],
+    value: Bytes,
+    write: &Write,
+    meta: &BTreeMap<String, String>,
+) -> Result<Written, Error> {
+    match client.put_with_meta(bucket, key, value.clone(), write, meta).await {
+        Err(refused) if refused.status() == Some(CONTEXT_REQUIRED) => {
+            let new = Write { expect: Some(Expected::Absent), ..write.clone() };
+            client.put_with_meta(bucket, key, value, &new, meta).await
+        }
+        put => put,
+    }
+}
+
+/// Tells users of tools that read `-` and `@FILE` that the value is this very text.
+fn remark(value: &OsStr) {
+    if value == "-" {
+        eprintln!("the value is \"-\" itself: leave it out to read the value from stdin");
+    }
+    let file = value.as_bytes().strip_prefix(b"@").map(|name| Path::new(OsStr::from_bytes(name)));
+    if let Some(file) = file.filter(|file| file.is_file()) {
+        let file = file.display();
+        eprintln!("the value is \"@{file}\" itself: to store the file, write `< {file}` in its place");
+    }
+}
+
+/// Returns an ETag as HTTP headers have it. The shell often removes the quotes that the user typed.
+fn quoted(etag: &str) -> String {
+    if etag.starts_with('"') { etag.to_string() } else { format!("\"{etag}\"") }
+}
+
+/// Returns the answer to a write as JSON.
+pub(crate) fn as_json(written: &Written) -> Json {
+    json!({
+        "context": written.context.as_str(),
+        "etag": written.via.etag,
+        "acks": written.via.acks,
+        "node": written.via.node,
+        "request": written.via.request,
+        "retried": written.via.retried,
+    })
+}
+
+fn named(typed: &str) -> Result<(String, String), String> {
+    let (name, text) = typed.split_once('=').ok_or("write NAME=TEXT, such as by=ann")?;
+    Ok((name.to_string(), text.to_string()))
+}
+
+/// The status of an answer to a write that has no context in a bucket that wants one.
+pub(crate) const CONTEXT_REQUIRED: u16 = 428;
+
+/// Reads the value from stdin, but not more than a node accepts. If stdin is `/dev/null`, as in cron jobs, it fails,
+/// because nobody meant to store an empty value.
+fn from_stdin(name: &str) -> Result<Vec<u8>, Failure> {
+    let unreadable = |e| Failure::failed(format!("the value could not be read from stdin: {e}"));
+    let stdin = std::io::stdin();
+    if stdin.is_terminal() {
+        eprintln!("type the value of {name}, then Ctrl-D on a line of its own; or give it after the key");
+    }
+    let given =
+        File::from(stdin.as_fd().try_clone_to_owned().map_err(unreadable)?).metadata().map_err(unreadable)?;
+    if given.file_type().is_char_device()
+        && std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == given.rdev())
+    {
+        return Err(Failure::usage(format!(
+            "there is no value for {name}: write it after the key, \"\" for an empty one, or give it to stdin"
+        )));
+    }
+    let mut value = Vec::new();
+    let limit = VALUE_BYTES_MAX as u64 + 1;
+    stdin.lock().take(limit).read_to_end(&mut value).map_err(unreadable)?;
+    if value.len() as u64 == limit {
+        return Err(Failure::usage(format!(
+            "the value is longer than {VALUE_BYTES_MAX} bytes, which no bucket takes"
+        )));
+    }
+    if value.is_empty() {
+        eprintln!("stdin was empty, and so is the value of {name}");
+    }
+    Ok(value)
+}

@@ -1,0 +1,5 @@
+//! The commands that work on one node and its files.
+
+pub(crate) mod config;
+pub(crate) mod convert;
+pub(crate) mod server;

@@ -1,0 +1,97 @@
+//! `gramme config check`: finds all mistakes in a settings file, without starting a node.
+
+use crate::support::failure::Failure;
+use crate::support::output::{print_json, print_line};
+use clap::{Args, Subcommand};
+use gramme_server::cluster_file::ClusterFile;
+use gramme_server::settings::Settings;
+use serde_json::json;
+use std::path::PathBuf;
+
+#[derive(Args)]
+#[command(after_help = "Example:\n  gramme config check shop/n1/gramme.toml")]
+pub(crate) struct Config {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Find mistakes in a settings file, without starting a node
+    Check(Check),
+}
+
+#[derive(Args)]
+#[command(after_help = "Example:\n  gramme config check shop/n1/gramme.toml")]
+struct Check {
+    /// The settings file
+    #[arg(required_unless_present = "config")]
+    file: Option<PathBuf>,
+    /// The settings file, written as for `gramme server`
+    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    config: Option<PathBuf>,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Config {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self.action {
+            Action::Check(check) => check.run(),
+        }
+    }
+}
+
+impl Check {
+    fn run(self) -> Result<(), Failure> {
+        let file = self.file.or(self.config).unwrap_or_default();
+        let found = problems(&file);
+        let (mistakes, warnings) = match found {
+            Ok(warnings) => (Vec::new(), warnings),
+            Err(mistakes) => (mistakes, Vec::new()),
+        };
+        if self.json {
+            print_json(&json!({ "ok": mistakes.is_empty(), "mistakes": mistakes, "warnings": warnings }))?;
+        } else {
+            warnings.iter().try_for_each(|warning| print_line(&format!("warning: {warning}")))?;
+        }
+        match mistakes.is_empty() {
+            true if self.json => Ok(()),
+            true => print_line(&format!("{} is fine", file.display())),
+            false => Err(Failure::failed(mistakes.join("\ngramme: "))),
+        }
+    }
+}
+
+/// Returns the mistakes that would keep a node with these settings from starting. If there are none, it returns the
+/// warnings.
+fn problems(file: &std::path::Path) -> Result<Vec<String>, Vec<String>> {
+    let settings =
+        Settings::load(Some(file), crate::node::server::environment(), &[]).map_err(|wrong| wrong.0)?;
+    let mut mistakes = Vec::new();
+    let checked = settings.check().and_then(|mut warnings| {
+        warnings.extend(settings.check_tls()?);
+        warnings.extend(settings.without_effect.map(str::to_owned));
+        Ok(warnings)
+    });
+    let warnings = checked.unwrap_or_else(|wrong| {
+        mistakes.extend(wrong.0);
+        Vec::new()
+    });
+    // If a node has asked to join before, it has a data directory, and may be a member by now.
+    let may_start = |cluster: &ClusterFile| {
+        let is_member = cluster.layout.member(settings.node_id).is_some();
+        is_member || !settings.seeds.is_empty() || settings.data_dir.exists()
+    };
+    match ClusterFile::read(&settings.cluster_file) {
+        Err(wrong) => mistakes.push(wrong.to_string()),
+        Ok(cluster) if !may_start(&cluster) => mistakes.push(format!(
+            "node.id {} is not among the members in {}: copy the settings that `gramme cluster init` wrote, or name members in cluster.seeds to ask to join",
+            settings.node_id,
+            settings.cluster_file.display()
+        )),
+        Ok(_) => {}
+    }
+    if mistakes.is_empty() { Ok(warnings) } else { Err(mistakes) }
+}

@@ -1,0 +1,63 @@
+//! `gramme convert`: rewrites the store of a stopped node for another engine.
+
+use crate::support::failure::Failure;
+use crate::support::nodes::runtime;
+use crate::support::output::{counted, print_json, print_line};
+use crate::support::progress::Progress;
+use clap::{Args, ValueEnum};
+use gramme_server::convert::{Converted, Kind, convert};
+use serde_json::json;
+use std::path::PathBuf;
+
+#[derive(Args)]
+#[command(
+    after_help = "Examples:\n  gramme convert /var/lib/gramme --to log\n  gramme convert dev/node-0/data --to fjall --json\n\nStop the node first. The disk needs room for both stores until the old one is removed."
+)]
+pub(crate) struct Convert {
+    /// The node's data directory (storage.data_dir)
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// The engine that the node is to use from now on
+    #[arg(long, ignore_case = true)]
+    to: Engine,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// The engines that keep rows on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Engine {
+    /// Half the cost of a write; all keys are in memory
+    Log,
+    /// The keys need not fit into memory
+    Fjall,
+}
+
+impl Convert {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let to = match self.to {
+            Engine::Log => Kind::Log,
+            Engine::Fjall => Kind::Fjall,
+        };
+        let mut progress = Progress::begin(None, self.json);
+        let result = runtime()?.block_on(convert(&self.dir, to, |rows| progress.at(rows, 0)));
+        let took = progress.end();
+        let dir = self.dir.display();
+        let Converted { rows, damaged } =
+            result.map_err(|e| Failure::failed(format!("{dir} was not converted: {e}")))?;
+        if self.json {
+            return print_json(
+                &json!({ "rows": rows, "damaged": damaged, "engine": to.to_string(), "took_ms": took.as_millis() as u64 }),
+            );
+        }
+        if damaged > 0 {
+            let damaged = counted(damaged, "row is damaged and stays so", "rows are damaged and stay so");
+            print_line(&format!(
+                "{damaged}: the node mends them from other nodes once it meets them, if there are any"
+            ))?;
+        }
+        let rows = counted(rows, "row", "rows");
+        print_line(&format!("the engine of {dir} is {to} now: {rows} in {:.1} s", took.as_secs_f64()))
+    }
+}

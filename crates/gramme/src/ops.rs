@@ -1,0 +1,11 @@
+//! The commands with which operators watch and maintain a running cluster.
+
+pub(crate) mod bench;
+pub(crate) mod doctor;
+pub(crate) mod repair;
+pub(crate) mod ring;
+pub(crate) mod ring_change;
+pub(crate) mod status;
+pub(crate) mod top;
+pub(crate) mod transfers;
+pub(crate) mod user;

@@ -1,0 +1,343 @@
+//! `gramme status`: shows on one screen how the cluster is. The asked node asks all members and judges the answers
+//! (`/v1/cluster/overview`). This command only lays them out.
+
+pub(crate) mod load;
+
+use crate::ops::ring_change::{course, partitions, remarks, standing};
+use crate::ops::top::latency::Histogram;
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{counted, lines, print_json, print_line, table};
+use clap::Args;
+use gramme_client::{Client, Error};
+use gramme_server::figures::{bytes, span};
+use load::Load;
+use serde_json::{Value as Json, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Args)]
+#[command(
+    after_help = "Examples:\n  gramme status\n  gramme status --load\n  gramme status --node http://127.0.0.1:7410 --json"
+)]
+pub(crate) struct Status {
+    /// Show where the requests of clients go: the busiest partitions, and each node's share
+    #[arg(long)]
+    load: bool,
+    /// Print each node's answer as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+impl Status {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        self.nodes.clone().with_client(|client| async move {
+            let mut overview = client.overview().await?;
+            if self.load {
+                let load = Load::of(client.loads().await)?;
+                let nodes = overview["nodes"].as_array().map_or(&[][..], Vec::as_slice);
+                return if self.json {
+                    print_json(&load.json(nodes))
+                } else {
+                    print_line(&load.screen(nodes))
+                };
+            }
+            let ring = Ring::of(&client).await;
+            if !self.json {
+                let mut lines = ring.lines();
+                let outside: Vec<String> = outside(&client).await.iter().filter_map(standing).collect();
+                lines.retain(|line| !outside.contains(line));
+                lines.extend(outside);
+                return print_line(&screen(&overview, &lines));
+            }
+            overview["ring"] = ring.json();
+            print_json(&overview)
+        })
+    }
+}
+
+/// The ring as the asked node knows it, and, if the ring is changing, the transfers of all nodes.
+enum Ring {
+    Told { layout: Json, transfers: Vec<Json> },
+    Silent(Error),
+}
+
+impl Ring {
+    async fn of(client: &Client) -> Ring {
+        match client.layout().await {
+            Err(why) => Ring::Silent(why),
+            Ok(layout) if layout["changing"] == true => {
+                let told = client.transfers().await.into_iter();
+                Ring::Told { layout, transfers: told.filter_map(|(_, answer)| answer.ok()).collect() }
+            }
+            Ok(layout) => Ring::Told { layout, transfers: Vec::new() },
+        }
+    }
+
+    fn json(&self) -> Json {
+        match self {
+            Ring::Told { layout, transfers } => {
+                let (there, all) = partitions(transfers);
+                json!({ "layout": layout, "partitions_there": there, "partitions": all })
+            }
+            Ring::Silent(why) => json!({ "error": why.to_string() }),
+        }
+    }
+
+    fn lines(&self) -> Vec<String> {
+        match self {
+            Ring::Told { layout, transfers } => {
+                let course =
+                    course(layout, transfers).map(|course| format!("the ring is changing: {course}"));
+                course.into_iter().chain(remarks(layout)).collect()
+            }
+            Ring::Silent(why) => vec![format!("warning  it is not known whether the ring changes: {why}")],
+        }
+    }
+}
+
+/// Asks the nodes that said that they are no members how they see the ring.
+pub(crate) async fn outside(client: &Client) -> Vec<Json> {
+    let asked = client.outside().into_iter().map(|node| async move { client.layout_of(&node).await.ok() });
+    let mut told = Vec::new();
+    for layout in asked {
+        told.extend(layout.await);
+    }
+    told
+}
+
+fn screen(overview: &Json, ring: &[String]) -> String {
+    let (asked, nodes) = (&overview["asked"], overview["nodes"].as_array().map_or(&[][..], Vec::as_slice));
+    let layout = &asked["layout"];
+    let zones: BTreeSet<&str> = nodes.iter().filter_map(|node| node["described"]["zone"].as_str()).collect();
+    let mut text = format!(
+        "{:<10}{}\ncluster {}  v{}   {}, {}, {} partitions, N={}\n",
+        word(&overview["verdict"]["level"]).to_uppercase(),
+        word(&overview["verdict"]["sentence"]),
+        word(&asked["cluster"]),
+        word(&asked["version"]),
+        counted(zones.len() as u64, "zone", "zones"),
+        counted(nodes.len() as u64, "node", "nodes"),
+        layout["partitions"],
+        layout["n"],
+    );
+    let mut rows = table([
+        "NODE",
+        "ZONE",
+        "STATE",
+        "OWNS",
+        "STORED",
+        "MEMORY",
+        "HINTS",
+        "IN FLIGHT",
+        "P99",
+        "FSYNC",
+        "UPTIME",
+    ]);
+    for node in nodes {
+        let own = |section: &str, key: &str, shown: fn(u64) -> String| {
+            node["says"][section][key].as_u64().map_or_else(|| "-".to_string(), shown)
+        };
+        let star = if node["described"]["self"] == true { "*" } else { "" };
+        rows.add_row([
+            format!("{}{star}", word(&node["name"])),
+            word(&node["described"]["zone"]),
+            format!("{} {}", word(&node["colour"]), word(&node["state"])),
+            format!("{:.1}%", node["share"].as_f64().unwrap_or(0.0) * 100.0),
+            own("store", "stored_bytes", bytes),
+            memory_percent(&node["says"]).map_or_else(|| "-".to_string(), |percent| format!("{percent}%")),
+            own("node", "hints", |hints| hints.to_string()),
+            own("node", "in_flight", |calls| calls.to_string()),
+            // Shows no figure for a node that is down, because it would be an old one.
+            node["described"]["p99_us"]
+                .as_u64()
+                .filter(|us| *us > 0 && node["state"] != "down")
+                .map_or_else(|| "-".to_string(), micros),
+            own("store", "sync_mean_us", micros),
+            own("node", "uptime_ms", |ms| span(ms / 1000)),
+        ]);
+    }
+    text.push_str(&lines(&rows));
+    if let Some(line) = buffered(nodes) {
+        text.push_str(&format!("\n{line}"));
+    }
+    if let Some(line) = versions(nodes) {
+        text.push_str(&format!("\n{line}"));
+    }
+    for (bucket, keys) in conflicts(nodes) {
+        let keys = counted(keys, "key has", "keys have");
+        text.push_str(&format!("\nbucket {bucket}: {keys} several values: gramme ls {bucket} --conflicts"));
+    }
+    ring.iter().for_each(|line| text.push_str(&format!("\n{line}")));
+    for problem in overview["change"]["problems"].as_array().into_iter().flatten() {
+        text.push_str(&format!(
+            "\nwarning  the ring: {}: {}",
+            word(&problem["what"]),
+            word(&problem["remedy"])
+        ));
+    }
+    for problem in node_problems(overview) {
+        text.push_str(&format!("\nwarning  {}: {}", problem.subject, problem.sentence));
+    }
+    text.push_str(
+        "\n* answered. P99: 99 % of the last few thousand questions that it sent to a node were answered within this time",
+    );
+    text
+}
+
+/// Returns how much of its memory limit a node uses. Nodes of earlier releases do not say.
+pub(crate) fn memory_percent(status: &Json) -> Option<u64> {
+    let memory = &status["memory"];
+    memory["used_bytes"].as_u64()?.saturating_mul(100).checked_div(memory["limit_bytes"].as_u64()?)
+}
+
+/// A problem of a node, or of several nodes that are down together.
+pub(crate) struct NodeProblem<'a> {
+    /// The node; `None` for an outage.
+    pub(crate) node: Option<&'a Json>,
+    pub(crate) subject: String,
+    /// What is wrong, and what to do.
+    pub(crate) sentence: String,
+}
+
+/// Returns the outages, and then the problems of the nodes that are in none of them.
+pub(crate) fn node_problems(overview: &Json) -> Vec<NodeProblem<'_>> {
+    let sentence = |problem: &Json| format!("{}: {}", word(&problem["what"]), word(&problem["remedy"]));
+    let mut found = Vec::new();
+    for outage in overview["outages"].as_array().into_iter().flatten() {
+        found.push(NodeProblem { node: None, subject: word(&outage["subject"]), sentence: sentence(outage) });
+    }
+    for node in overview["nodes"].as_array().into_iter().flatten().filter(|node| node["in_outage"] != true) {
+        for problem in node["problems"].as_array().into_iter().flatten() {
+            let subject = word(&node["name"]);
+            found.push(NodeProblem { node: Some(node), subject, sentence: sentence(problem) });
+        }
+    }
+    found
+}
+
+/// Returns the buckets with keys that have several values, each with the number of these keys.
+pub(crate) fn conflicts(nodes: &[Json]) -> BTreeMap<String, u64> {
+    let mut found = BTreeMap::new();
+    for told in nodes.iter().flat_map(|node| node["says"]["conflicts"]["buckets"].as_array()).flatten() {
+        *found.entry(word(&told["bucket"])).or_default() += told["keys"].as_u64().unwrap_or(0);
+    }
+    found
+}
+
+/// Says how many values reads have found that no write had replaced, if there were any reads (the paper, 6.3).
+pub(crate) fn versions(nodes: &[Json]) -> Option<String> {
+    let found = |at: usize| -> u64 {
+        nodes.iter().filter_map(|node| node["says"]["conflicts"]["versions"][at].as_u64()).sum()
+    };
+    let (one, two, more) = (found(0), found(1), found(2) + found(3));
+    let all = one + two + more;
+    let percent = |part: u64| 100.0 * part as f64 / all as f64;
+    (all > 0).then(|| {
+        format!(
+            "{:.2}% of reads found one value, {:.2}% two and {:.2}% more since the nodes started",
+            percent(one),
+            percent(two),
+            percent(more)
+        )
+    })
+}
+
+/// Says for how long a crash could lose a buffered write, if the nodes have taken any.
+fn buffered(nodes: &[Json]) -> Option<String> {
+    let mut all = Histogram::default();
+    let known = nodes.iter().filter_map(|node| Histogram::read(&node["says"]["latency"]["buffered"]));
+    known.for_each(|of_node| all.merge(&of_node));
+    let (most, longest) = (micros(all.quantile_us(0.999)?), micros(all.quantile_us(1.0)?));
+    Some(format!("99.9% of buffered writes were on disk within {most} of their answer, all within {longest}"))
+}
+
+/// Returns a JSON value as text, without quotes.
+pub(crate) fn word(json: &Json) -> String {
+    json.as_str().map_or_else(|| json.to_string(), str::to_string)
+}
+
+fn micros(us: u64) -> String {
+    if us < 10_000 { format!("{:.1} ms", us as f64 / 1000.0) } else { format!("{} ms", us / 1000) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_healthy_cluster_fits_one_screen() {
+        let node = |at: usize| {
+            json!({
+                "name": format!("n{at}"), "state": "up", "colour": "green", "share": 1.0 / 3.0,
+                "described": { "zone": format!("z{at}"), "self": at == 0, "p99_us": at * 1500 },
+                "says": {
+                    "node": { "hints": 0, "in_flight": 2, "uptime_ms": 65_000 },
+                    "store": { "stored_bytes": 1_536_000, "sync_mean_us": 850 },
+                    "memory": (at > 0).then(|| json!({ "used_bytes": 420, "limit_bytes": 1000 })),
+                },
+                "problems": [],
+            })
+        };
+        let mut overview = json!({
+            "verdict": {
+                "level": "healthy",
+                "sentence": "3 of 3 nodes up; any 1 may fail without failing a request at quorum",
+            },
+            "nodes": [node(0), node(1), node(2)],
+            "asked": { "cluster": "c1", "version": "0.1.0", "layout": { "n": 3, "partitions": 256 } },
+        });
+        let expected = "HEALTHY   3 of 3 nodes up; any 1 may fail without failing a request at quorum\n\
+            cluster c1  v0.1.0   3 zones, 3 nodes, 256 partitions, N=3\n\
+            NODE  ZONE  STATE     OWNS   STORED   MEMORY  HINTS  IN FLIGHT  P99     FSYNC   UPTIME\n\
+            n0*   z0    green up  33.3%  1.5 MiB  -       0      2          -       0.8 ms  1 min\n\
+            n1    z1    green up  33.3%  1.5 MiB  42%     0      2          1.5 ms  0.8 ms  1 min\n\
+            n2    z2    green up  33.3%  1.5 MiB  42%     0      2          3.0 ms  0.8 ms  1 min\n\
+            * answered. P99: 99 % of the last few thousand questions that it sent to a node were answered within this time";
+        assert_eq!(screen(&overview, &[]), expected);
+
+        overview["change"] =
+            json!({ "problems": [{ "what": "it waits for n3", "remedy": "start it again" }] });
+        overview["nodes"][0]["says"]["latency"] = json!({ "buffered": [[5381, 9999], [12_177, 1]] });
+        for node in 0..2_usize {
+            let buckets = json!([{ "bucket": "carts", "keys": 2 - node, "crowded": 0 }]);
+            overview["nodes"][node]["says"]["conflicts"] =
+                json!({ "versions": [4994, 5, 1, 0], "buckets": buckets });
+        }
+        overview["nodes"][2]["says"] = Json::Null;
+        overview["nodes"][2]["problems"] = json!([{ "what": "it is down", "remedy": "start it again" }]);
+        let screen = screen(&overview, &["n4 asks to join: gramme cluster join n4".to_string()]);
+        let buffered =
+            "\n99.9% of buffered writes were on disk within 5.4 ms of their answer, all within 12 ms\n";
+        assert!(screen.contains(buffered), "{screen}");
+        let versions =
+            "\n99.88% of reads found one value, 0.10% two and 0.02% more since the nodes started\n";
+        assert!(screen.contains(versions), "{screen}");
+        let conflicts = "\nbucket carts: 3 keys have several values: gramme ls carts --conflicts\n";
+        assert!(screen.contains(conflicts), "{screen}");
+        assert!(screen.contains("\nn4 asks to join: gramme cluster join n4\nwarning  the ring: it waits for n3: start it again\nwarning  n2"), "{screen}");
+        assert!(screen.contains("\nwarning  n2: it is down: start it again\n"), "{screen}");
+    }
+
+    #[test]
+    fn a_zone_that_is_down_gets_one_warning() {
+        let problems = json!([{ "what": "it is down", "remedy": "start it again" }]);
+        let node = |name: &str, in_outage: bool| json!({ "name": name, "in_outage": in_outage, "problems": problems });
+        let overview = json!({
+            "nodes": [node("n1", true), node("n2", true), node("n3", false)],
+            "outages": [{ "subject": "zone a", "what": "all its 2 nodes are down", "remedy": "start them" }],
+        });
+        let screen = screen(&overview, &[]);
+        let warnings: Vec<&str> = screen.lines().filter_map(|line| line.strip_prefix("warning  ")).collect();
+        assert_eq!(
+            warnings,
+            ["zone a: all its 2 nodes are down: start them", "n3: it is down: start it again"]
+        );
+    }
+
+    #[test]
+    fn times_are_short() {
+        assert_eq!([0, 850, 12_345].map(micros), ["0.0 ms", "0.8 ms", "12 ms"]);
+    }
+}

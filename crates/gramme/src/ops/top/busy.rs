@@ -1,0 +1,61 @@
+//! Names the keys that are large and change often.
+
+use crate::data::keys::named_in;
+use crate::ops::status::load::Load;
+use gramme_server::figures::{bytes, counted};
+use serde_json::Value as Json;
+
+/// Returns a sentence for each of the busiest, with a name before the first.
+pub(super) fn sentences(load: &Load) -> Vec<(&'static str, String)> {
+    let names = std::iter::once("busy").chain(std::iter::repeat(""));
+    names.zip(load.busy().iter().take(SHOWN_MAX).map(sentence)).collect()
+}
+
+fn sentence(one: &Json) -> String {
+    let (element, elements) = match one["type"].as_str() {
+        Some("hash") => ("field", "fields"),
+        Some("list") => ("item", "items"),
+        Some("stream") => ("entry", "entries"),
+        _ => ("member", "members"),
+    };
+    let mut name = named_in(one);
+    if let Some((end, _)) = name.char_indices().nth(NAME_MAX) {
+        name.replace_range(end.., "…");
+    }
+    format!(
+        "{name}: {} ({}), {} a second",
+        counted(one["elements"].as_u64().unwrap_or(0), element, elements),
+        bytes(one["bytes"].as_u64().unwrap_or(0)),
+        counted(one["changes_per_s"].as_f64().unwrap_or(0.0).round() as u64, "change", "changes"),
+    )
+}
+
+const SHOWN_MAX: usize = 3;
+/// A key may have a thousand characters.
+const NAME_MAX: usize = 60;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_busiest_are_named_once_each_and_their_keys_give_no_orders_to_the_terminal() {
+        let one = |key: &str, kind: &str, bytes: u64, changes_per_s: f64| json!({ "bucket": "default", "key": key, "type": kind, "elements": 1000, "bytes": bytes, "changes_per_s": changes_per_s });
+        let told = [
+            json!({ "window_ms": 5, "busy": [one("jobs", "list", 9 << 10, 1.2), one("board", "zset", 2 << 20, 900.4)] }),
+            json!({ "window_ms": 5, "busy": [one("board", "zset", 2 << 20, 890.0), one("\u{1b}[2J", "hash", 1 << 20, 7.0)] }),
+            json!({ "window_ms": 5, "busy": [one(&"k".repeat(99), "set", 1 << 20, 2.0)] }),
+            json!({ "window_ms": 5 }),
+        ];
+        let answers = told.map(|told| ("http://h:0".to_string(), Ok(told)));
+        let load = Load::of(answers.into()).unwrap_or_else(|bad| panic!("{}", bad.sentence()));
+        let expected = [
+            ("busy", "default/board: 1,000 members (2.0 MiB), 900 changes a second".to_string()),
+            ("", "default/%1B[2J: 1,000 fields (1.0 MiB), 7 changes a second".to_string()),
+            ("", format!("default/{}…: 1,000 members (1.0 MiB), 2 changes a second", "k".repeat(52))),
+        ];
+        assert_eq!(sentences(&load), expected);
+        assert_eq!(load.busy().len(), 4);
+    }
+}

@@ -1,0 +1,198 @@
+//! `gramme user`: shows, adds, changes and removes users.
+
+use crate::support::failure::Failure;
+use crate::support::nodes::Nodes;
+use crate::support::output::{lines, print_json, print_line, table};
+use clap::{Args, Subcommand};
+use gramme_client::Client;
+use serde_json::{Value as Json, json};
+
+#[derive(Args)]
+#[command(
+    after_help = "Examples:\n  gramme user add ada admin\n  gramme user add shop read:carts write:carts\n  gramme user grant shop read:flags/shop-\n  gramme user token add shop\n  gramme user list\n\nRights: read, write, metrics, admin. read and write may be for a bucket (read:BUCKET), or for its\nkeys that begin alike (read:BUCKET/PREFIX). docs/users.md explains them."
+)]
+pub(crate) struct User {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Add a user, and print the user's token, which nobody can read again
+    #[command(after_help = "Example:\n  gramme user add shop read:carts write:carts")]
+    Add(Rights),
+    /// Show all users
+    #[command(visible_alias = "ls", after_help = "Example:\n  gramme user list")]
+    List(List),
+    /// Show a user
+    #[command(after_help = "Example:\n  gramme user show shop")]
+    Show(Name),
+    /// Give a user rights
+    #[command(after_help = "Example:\n  gramme user grant shop read:flags")]
+    Grant(Rights),
+    /// Take rights from a user
+    #[command(after_help = "Example:\n  gramme user revoke shop write:carts")]
+    Revoke(Rights),
+    /// Add or remove a token, so that it can be changed while clients use it
+    Token(Token),
+    /// Remove a user; clients that use its tokens are refused from then on
+    #[command(visible_alias = "rm", after_help = "Example:\n  gramme user remove shop")]
+    Remove(Name),
+}
+
+#[derive(Args)]
+struct List {
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args)]
+struct Name {
+    /// The user
+    user: String,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args)]
+struct Rights {
+    /// The user
+    user: String,
+    /// Rights: read, write, metrics, admin, or such as read:BUCKET and write:BUCKET/PREFIX
+    #[arg(required = true, value_name = "RIGHT")]
+    rights: Vec<String>,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+#[derive(Args)]
+#[command(after_help = "Examples:\n  gramme user token add shop\n  gramme user token remove shop 5d41402a")]
+struct Token {
+    #[command(subcommand)]
+    action: TokenAction,
+}
+
+#[derive(Subcommand)]
+enum TokenAction {
+    /// Add a token and print it; the others stay valid
+    #[command(after_help = "Example:\n  gramme user token add shop")]
+    Add(Name),
+    /// Remove a token; clients that use it are refused from then on
+    #[command(
+        visible_alias = "rm",
+        after_help = "Example:\n  gramme user token remove shop 5d41402a\n\n`gramme user show` has the ids of a user's tokens."
+    )]
+    Remove(OldToken),
+}
+
+#[derive(Args)]
+struct OldToken {
+    /// The user
+    user: String,
+    /// The id of the token
+    id: String,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+impl User {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        match self.action {
+            Action::Add(add) => {
+                let wanted = json!({ "add": true, "grant": add.rights, "token": true });
+                change(&add.nodes, &add.user, wanted, add.json)
+            }
+            Action::Grant(grant) => {
+                change(&grant.nodes, &grant.user, json!({ "grant": grant.rights }), grant.json)
+            }
+            Action::Revoke(revoke) => {
+                change(&revoke.nodes, &revoke.user, json!({ "revoke": revoke.rights }), revoke.json)
+            }
+            Action::Token(Token { action: TokenAction::Add(add) }) => {
+                change(&add.nodes, &add.user, json!({ "token": true }), add.json)
+            }
+            Action::Token(Token { action: TokenAction::Remove(old) }) => {
+                change(&old.nodes, &old.user, json!({ "remove_token": old.id }), old.json)
+            }
+            Action::Show(name) => name
+                .nodes
+                .with_client(|client| async move { show(&client.user(&name.user).await?, name.json) }),
+            Action::Remove(name) => name.nodes.with_client(|client| async move {
+                let removed = client.remove_user(&name.user).await?;
+                if name.json {
+                    print_json(&removed)
+                } else {
+                    print_line(&format!("{} was removed", name.user))
+                }
+            }),
+            Action::List(list) => {
+                list.nodes.with_client(|client| async move { all(&client, list.json).await })
+            }
+        }
+    }
+}
+
+fn change(nodes: &Nodes, user: &str, wanted: Json, json: bool) -> Result<(), Failure> {
+    nodes.with_client(|client| async move {
+        let changed = client.change_user(user, &wanted).await?;
+        match changed["token"].as_str() {
+            // The token is alone on stdout, so that a file of it can be used as it is.
+            Some(token) if !json => {
+                eprintln!("{}\nKeep the token: nobody can read it again.", described(&changed));
+                print_line(token)
+            }
+            _ => show(&changed, json),
+        }
+    })
+}
+
+fn show(user: &Json, json: bool) -> Result<(), Failure> {
+    if json { print_json(user) } else { print_line(&described(user)) }
+}
+
+fn described(user: &Json) -> String {
+    let off = if user["off"] == true { " (off)" } else { "" };
+    format!(
+        "user    {}{off}\nrights  {}\ntokens  {}",
+        text(&user["user"]),
+        words(&user["rights"]),
+        words(&user["tokens"])
+    )
+}
+
+async fn all(client: &Client, json: bool) -> Result<(), Failure> {
+    let users = client.users().await?;
+    if json {
+        return print_json(&users["users"]);
+    }
+    let mut rows = table(["USER", "RIGHTS", "TOKENS"]);
+    for user in users["users"].as_array().into_iter().flatten() {
+        let off = if user["off"] == true { " (off)" } else { "" };
+        rows.add_row([text(&user["user"]) + off, words(&user["rights"]), words(&user["tokens"])]);
+    }
+    match rows.is_empty() {
+        true => print_line("there are no users: add one with `gramme user add NAME admin`"),
+        false => print_line(&lines(&rows)),
+    }
+}
+
+fn text(json: &Json) -> String {
+    json.as_str().unwrap_or_default().to_string()
+}
+
+fn words(list: &Json) -> String {
+    let words: Vec<&str> = list.as_array().into_iter().flatten().filter_map(Json::as_str).collect();
+    if words.is_empty() { "none".to_string() } else { words.join(" ") }
+}

@@ -1,0 +1,94 @@
+//! The failure of a command: one clear sentence on stderr, and an exit code that tells scripts what happened
+//! (docs/cli.md).
+
+use crate::support::output::remark;
+use std::process::ExitCode;
+
+/// Why a command did not do what it was asked.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    exit: u8,
+    /// The sentence; empty if the reader of our output has gone away, and nothing should be printed.
+    sentence: String,
+}
+
+impl Failure {
+    /// Returns the failure of a command that did not succeed.
+    pub(crate) fn failed(sentence: impl Into<String>) -> Failure {
+        Failure { exit: 1, sentence: sentence.into() }
+    }
+
+    /// Returns the failure of a command that was used wrongly.
+    pub(crate) fn usage(sentence: impl Into<String>) -> Failure {
+        Failure { exit: 2, sentence: sentence.into() }
+    }
+
+    /// Returns the failure of a command that needs one value, when the key has siblings.
+    pub(crate) fn conflict(sentence: impl Into<String>) -> Failure {
+        Failure { exit: 3, sentence: sentence.into() }
+    }
+
+    /// Returns the failure of a command whose key does not exist.
+    pub(crate) fn missing(sentence: impl Into<String>) -> Failure {
+        Failure { exit: 4, sentence: sentence.into() }
+    }
+
+    /// Returns the failure of a node whose store failed while it ran.
+    pub(crate) fn store(sentence: impl Into<String>) -> Failure {
+        Failure { exit: gramme_server::run::STORE_FAILED_EXIT as u8, sentence: sentence.into() }
+    }
+
+    /// Prints the sentence and returns the exit code.
+    pub(crate) fn report(&self) -> ExitCode {
+        if !self.sentence.is_empty() {
+            remark(&format!("gramme: {}", self.sentence));
+        }
+        ExitCode::from(self.exit)
+    }
+
+    pub(crate) fn sentence(&self) -> &str {
+        &self.sentence
+    }
+
+    /// Returns a failure of a file or directory, with its path.
+    pub(crate) fn io(what: &str, path: &std::path::Path, error: &std::io::Error) -> Failure {
+        Failure::failed(format!("{what} {}: {error}", path.display()))
+    }
+}
+
+impl From<gramme_client::Error> for Failure {
+    fn from(error: gramme_client::Error) -> Failure {
+        use gramme_client::Kind;
+        if error.status() == Some(UNAUTHORIZED) {
+            return Failure::failed(
+                "the cluster needs a token, and got none or a wrong one: give it with --token or GRAMME_TOKEN",
+            );
+        }
+        if error.status() == Some(crate::data::put::CONTEXT_REQUIRED) {
+            return Failure::failed(
+                "this bucket wants a context with every put and delete: put with --replace, which reads the key first and also makes a new one, and delete with the --context that `gramme get --context` prints",
+            );
+        }
+        match error.kind() {
+            Kind::Unreachable => Failure::failed(format!(
+                "{error}: start a cluster with `gramme dev`, or name a node with --node or GRAMME_NODE"
+            )),
+            Kind::Argument => Failure::usage(error.to_string()),
+            Kind::Unavailable | Kind::Refused | Kind::NotUnderstood => Failure::failed(error.to_string()),
+        }
+    }
+}
+
+/// Handles an error while writing to stdout. If the reader has seen enough and went away (`| head`), nothing is
+/// printed.
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Failure {
+        match error.kind() {
+            std::io::ErrorKind::BrokenPipe => Failure { exit: 1, sentence: String::new() },
+            _ => Failure::failed(format!("the output could not be written: {error}")),
+        }
+    }
+}
+
+/// The status of an answer to a client without the right token.
+const UNAUTHORIZED: u16 = 401;

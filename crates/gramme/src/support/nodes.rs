@@ -1,0 +1,157 @@
+//! How the commands find the nodes of their cluster.
+
+use crate::support::failure::Failure;
+use clap::Args;
+use gramme_client::{Builder, Client, Error, Kind};
+use std::ffi::OsString;
+use std::future::Future;
+use std::path::PathBuf;
+
+/// The nodes to ask. The variables are not read by clap, which would then show `--node` in every usage line, as if it
+/// were required.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Nodes {
+    /// A node's HTTP address, with https:// if it takes TLS; repeat it for more. The first node that answers names the
+    /// other members [default: http://127.0.0.1:7400] [env: GRAMME_NODE]
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    node: Vec<String>,
+    /// The bearer token, if the cluster requires one [env: GRAMME_TOKEN]
+    #[arg(long, value_name = "TOKEN")]
+    token: Option<String>,
+    /// A file with the bearer token [env: GRAMME_TOKEN_FILE]
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// A PEM file with the authority that signed the nodes' certificates [default: the authorities that this system
+    /// knows] [env: GRAMME_CA]
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+}
+
+impl Nodes {
+    /// Runs `command` with a client that knows the cluster's nodes.
+    pub(crate) fn with_client<F: Future<Output = Result<(), Failure>>>(
+        &self,
+        command: impl FnOnce(Client) -> F,
+    ) -> Result<(), Failure> {
+        self.run(false, command)
+    }
+
+    /// Like `with_client`, but the client spreads its calls over the nodes if the user named several.
+    pub(crate) fn with_spread_client<F: Future<Output = Result<(), Failure>>>(
+        &self,
+        command: impl FnOnce(Client) -> F,
+    ) -> Result<(), Failure> {
+        self.run(self.named().len() > 1, command)
+    }
+
+    /// Like `with_client`, for a command that has something to print even if no node answers.
+    pub(crate) fn try_with_client<F: Future<Output = Result<(), Failure>>>(
+        &self,
+        command: impl FnOnce(Result<Client, Error>) -> F,
+    ) -> Result<(), Failure> {
+        let builder = self.builder()?;
+        runtime()?.block_on(async { command(self.connect(builder).await).await })
+    }
+
+    fn run<F: Future<Output = Result<(), Failure>>>(
+        &self,
+        spread: bool,
+        command: impl FnOnce(Client) -> F,
+    ) -> Result<(), Failure> {
+        let builder = self.builder()?.spread(spread);
+        runtime()?.block_on(async {
+            match self.connect(builder).await {
+                Ok(client) => command(client).await,
+                // The user has named nodes with TLS, so advice on how to start or name one would not help.
+                Err(e) if e.kind() == Kind::Unreachable && self.names_tls() => {
+                    Err(Failure::failed(e.to_string()))
+                }
+                Err(e) => Err(e.into()),
+            }
+        })
+    }
+
+    /// Whether the user has named a node with TLS, or an authority for it.
+    pub(crate) fn names_tls(&self) -> bool {
+        self.ca().is_some() || self.named().iter().any(|node| node.trim_start().starts_with("https://"))
+    }
+
+    /// Returns the addresses that the user gave. A flag wins over the environment, here and below.
+    fn named(&self) -> Vec<String> {
+        if !self.node.is_empty() {
+            return self.node.clone();
+        }
+        let named = text_of("GRAMME_NODE").unwrap_or_default();
+        named.split(',').filter(|node| !node.is_empty()).map(str::to_string).collect()
+    }
+
+    pub(crate) fn ca(&self) -> Option<PathBuf> {
+        self.ca.clone().or_else(|| variable("GRAMME_CA").map(PathBuf::from))
+    }
+
+    async fn connect(&self, builder: Builder) -> Result<Client, Error> {
+        match self.named() {
+            none if none.is_empty() => builder.connect(DEV_NODES).await,
+            named => builder.connect(&named).await,
+        }
+    }
+
+    /// Returns a client that asks one node alone, at its HTTP address as other nodes tell it.
+    pub(crate) fn only(&self, address: &str) -> Result<Client, Failure> {
+        let scheme = if self.names_tls() { "https" } else { "http" };
+        Ok(self.builder()?.without_asking(&[format!("{scheme}://{address}")])?)
+    }
+
+    fn builder(&self) -> Result<Builder, Failure> {
+        let mut builder = Client::builder();
+        if let Some(token) = self.token()? {
+            builder = builder.token(token);
+        }
+        Ok(match self.ca() {
+            Some(file) => builder.ca_file(file)?,
+            None => builder,
+        })
+    }
+
+    /// Returns the token.
+    pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
+        let given = match (&self.token, &self.token_file) {
+            (None, None) => (text_of("GRAMME_TOKEN"), variable("GRAMME_TOKEN_FILE").map(PathBuf::from)),
+            flags => (flags.0.clone(), flags.1.clone()),
+        };
+        let file = match given {
+            (token, None) => return Ok(token),
+            (None, Some(file)) => file,
+            (Some(_), Some(_)) => {
+                return Err(Failure::usage("a token and a file with a token are given: keep one of them"));
+            }
+        };
+        let text = std::fs::read_to_string(&file)
+            .map_err(|e| Failure::usage(format!("the token file {} cannot be read: {e}", file.display())))?;
+        match text.trim() {
+            "" => Err(Failure::usage(format!("the token file {} is empty", file.display()))),
+            token => Ok(Some(token.to_owned())),
+        }
+    }
+}
+
+/// Returns a variable of the environment. One that is empty counts as not set.
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+fn text_of(name: &str) -> Option<String> {
+    variable(name).map(|value| value.to_string_lossy().into_owned())
+}
+
+/// The runtime of a command: one thread, since commands wait more than they compute.
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|e| Failure::failed(format!("the event loop could not be started: {e}")))
+}
+
+/// The default address of a node, and the next nodes of a `gramme dev`, so that commands still work when its first
+/// node is killed.
+const DEV_NODES: &[&str] = &["http://127.0.0.1:7400", "http://127.0.0.1:7410", "http://127.0.0.1:7420"];
