@@ -8,8 +8,8 @@ pub(crate) mod groups;
 mod read;
 pub(crate) mod write;
 
-use crate::doors::words;
-use crate::time;
+use crate::text::options;
+use crate::text::time;
 use axum::http::{HeaderName, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -107,7 +107,7 @@ impl<'j> ExactValue<'j> {
             Some(encoded) => from_base64(encoded)?,
             None => self.content_type.clone().into(),
         };
-        words::check_content_type("content type", &content_type)?;
+        options::check_content_type("content type", &content_type)?;
         check_header_value("content type", &content_type)?;
         let read_time = |text: &String| {
             time::read_iso(text).ok_or_else(|| format!("{text:?} is no time such as {}", time::iso(0)))
@@ -158,7 +158,7 @@ impl<'j> ExactValue<'j> {
             }
             check_header_value(&format!("metadata {shown}"), value)?;
         }
-        words::check_meta(meta.len(), meta.iter().map(|(name, value)| name.len() + value.len()).sum())?;
+        options::check_meta(meta.len(), meta.iter().map(|(name, value)| name.len() + value.len()).sum())?;
         Ok(meta)
     }
 

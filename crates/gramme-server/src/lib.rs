@@ -1,53 +1,38 @@
 //! The threads and sockets around [`gramme_node`], whose code uses neither.
 //!
-//! Reading order: [`settings`] (what an operator chooses), [`cluster_file`] and [`identity`] (which node this is),
+//! Reading order: [`config::settings`] (what an operator chooses), [`config::cluster_file`] and [`config::identity`] (which node this is),
 //! [`run`] and `shard` (the threads and what they own), `tokio_env` and `peers` (the clock, network and disk that
-//! a shard uses), `doors` (HTTP and RESP), `health` (what is wrong, and what to do), `metrics` and [`logs`].
+//! a shard uses), `doors` (HTTP and RESP), `health` (what is wrong, and what to do), `metrics` and [`telemetry::logs`].
 //!
 //! Invariant: only a shard's own thread touches its state. Everything that other threads send it goes through its
 //! `mailbox`, in batches.
 #![forbid(unsafe_code)]
 
-pub mod cluster_file;
 /// Rewrites the store of a stopped node for another engine.
 pub mod convert {
     pub use gramme_storage::convert::{Converted, convert};
     pub use gramme_storage::directory::Kind;
 }
+mod config;
 #[cfg(test)]
 mod damaged;
 mod doors;
-mod emptied;
-pub mod escapes;
 pub mod exact;
-pub mod figures;
-mod files;
-mod health;
-mod host_report;
-pub mod identity;
-mod inbox;
 mod keys;
-pub mod load;
-pub mod logs;
-mod mailbox;
-mod memory;
-mod metrics;
-mod outage;
+mod net;
+mod os;
 mod peers;
-mod random;
-mod readiness;
 pub mod run;
-mod script_timer;
-mod sending;
+mod runtime;
 mod service;
-pub mod settings;
 mod shard;
-mod store;
-mod tally;
-pub mod time;
-mod tls;
-mod tokio_env;
+mod telemetry;
+mod text;
 mod users;
+
+pub use config::{cluster_file, identity, settings};
+pub use telemetry::{load, logs};
+pub use text::{escapes, figures, time};
 
 /// Returns the known word that is most similar to a mistyped one, or `None` if no known word is similar enough to be
 /// the one that was meant.

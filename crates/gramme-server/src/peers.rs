@@ -8,8 +8,9 @@
 //! peer, and replies leave together with requests.
 //!
 //! Invariant: a shard gets messages only from a peer that has proved that it knows the cluster's secret, and that is
-//! not decommissioned. At most one process of a node may be connected at a time ([`roster`]).
+//! not decommissioned. At most one process of a node may be connected at a time ([`super::net::roster`]).
 
+pub(crate) mod channels;
 mod cluster_state;
 mod connection;
 mod deliveries;
@@ -18,21 +19,21 @@ mod links;
 mod meet;
 mod presence;
 mod relay;
-mod roster;
 mod scripts;
+pub(crate) mod sentinel_events;
 
+pub(crate) use super::net::roster::{Roster, Seat};
 pub(crate) use cluster_state::ClusterState;
 pub(crate) use deliveries::Delivery;
 pub(crate) use links::Links;
 pub(crate) use presence::{Absence, Presence};
 pub(crate) use relay::Relay;
-pub(crate) use roster::{Roster, Seat};
 
-use crate::doors::caller::plain_address;
-use crate::inbox::Inbox;
-use crate::mailbox::{Handed, Letter, Shards};
-use crate::metrics::ShardMetrics;
-use crate::tls::{HANDSHAKE, Secured};
+use crate::config::tls::{HANDSHAKE, Secured};
+use crate::net::caller::plain_address;
+use crate::runtime::inbox::Inbox;
+use crate::runtime::mailbox::{Handed, Letter, Shards};
+use crate::telemetry::metrics::ShardMetrics;
 use bytes::BytesMut;
 use gramme_core::NodeId;
 use gramme_node::Fact;
@@ -278,7 +279,7 @@ fn prepare(socket: &TcpStream) {
     }
 }
 
-/// How long a handshake may take: two round trips, a durable write on either side, and the time that [`roster`] waits
+/// How long a handshake may take: two round trips, a durable write on either side, and the time that [`super::net::roster`] waits
 /// for the connections of an old process to end.
 const MEET_TIME: Duration = Duration::from_secs(5);
 /// How long sent bytes may stay unacknowledged before the system closes the connection.

@@ -15,24 +15,24 @@ mod place;
 mod signals;
 mod sockets;
 
-pub use crate::memory::Heap;
+pub use crate::telemetry::memory::Heap;
 pub use error::RunError;
 pub use sockets::{Addresses, Sockets};
 
-use crate::cluster_file::ClusterFile;
+use crate::config::cluster_file::ClusterFile;
+use crate::config::identity::Identity;
+use crate::config::settings::{EngineKind, Settings};
+use crate::config::store::Store;
+use crate::config::tls::Tls;
 use crate::doors::ConnectionLimit;
-use crate::files;
-use crate::host_report::HostReport;
-use crate::identity::Identity;
-use crate::mailbox::{Door, Letter, Shards};
-use crate::memory::MemoryGauge;
-use crate::metrics::Metrics;
+use crate::os::files;
 use crate::peers::{ClusterState, Presence};
+use crate::runtime::mailbox::{Door, Letter, Shards};
 use crate::service::Service;
-use crate::settings::{EngineKind, Settings};
 use crate::shard::{self, Plan};
-use crate::store::Store;
-use crate::tls::Tls;
+use crate::telemetry::host_report::HostReport;
+use crate::telemetry::memory::MemoryGauge;
+use crate::telemetry::metrics::Metrics;
 use gramme_core::NodeId;
 use gramme_node::Upkeep;
 use gramme_wire::hello::{FEATURES, Hello, PROTOCOL_MAX, PROTOCOL_MIN};
@@ -134,7 +134,7 @@ impl Server {
         settings: Settings,
         sockets: Sockets,
     ) -> Result<Server, RunError> {
-        let start = crate::tokio_env::boot_time();
+        let start = crate::shard::env::boot_time();
         let files_max = files::raise().map_err(RunError::Start)?;
         let warnings = settings.check().map_err(RunError::Settings)?;
         for warning in warnings.iter().map(String::as_str).chain(settings.without_effect) {
@@ -194,7 +194,7 @@ impl Server {
             store: identity.store(),
             shard: 0,
             shards: settings.shards as u8,
-            boot: crate::random::word(),
+            boot: crate::os::random::word(),
             http: http(member.as_ref(), &place, addresses.http),
             resp: advertised(addresses.resp, &place.address),
             nonce: [0; 16],

@@ -1,17 +1,21 @@
 //! What the doors, the keys and the background work of this process share.
 
-use crate::doors::memory_limit::MemoryLimit;
+pub(crate) mod node_auth;
+pub(crate) mod readiness;
+pub(crate) mod user_changes;
+
+use crate::config::settings::Token;
+use crate::config::store::Store;
 use crate::doors::{ConnectionLimit, http, resp};
-use crate::host_report::HostReport;
 use crate::keys::databases;
-use crate::load::Load;
-use crate::mailbox::{Door, Shards};
-use crate::memory::MemoryGauge;
-use crate::metrics::Metrics;
+use crate::net::memory_limit::MemoryLimit;
 use crate::peers::ClusterState;
 use crate::run::{Addresses, Phase};
-use crate::settings::Token;
-use crate::store::Store;
+use crate::runtime::mailbox::{Door, Shards};
+use crate::telemetry::host_report::HostReport;
+use crate::telemetry::load::Load;
+use crate::telemetry::memory::MemoryGauge;
+use crate::telemetry::metrics::Metrics;
 use crate::users::refusals::Refusals;
 use gramme_core::bucket::BucketSettings;
 use gramme_core::gossip::NodeFact;

@@ -1,19 +1,22 @@
 //! One shard: a thread with a runtime of its own, the partitions p with p mod S = its index, and the connections that
 //! were dealt to it. No other thread touches this state.
 
-use crate::doors::{ConnectionPermit, caller, http, resp};
-use crate::emptied;
-use crate::inbox::Inbox;
+pub(crate) mod env;
+
+use crate::doors::{ConnectionPermit, http, resp};
 use crate::keys::{ShardHandle, put_back_for_ever};
-use crate::load::imbalance_of;
-use crate::mailbox::{Door, Letter, Serve, live_here};
-use crate::metrics::ShardMetrics;
-use crate::outage::Outage;
+use crate::net::caller;
+use crate::net::emptied;
+use crate::os::random::Random;
 use crate::peers::{Links, Peers, Relay};
-use crate::random::Random;
 use crate::run::Phase;
+use crate::runtime::inbox::Inbox;
+use crate::runtime::mailbox::{Door, Letter, Serve, live_here};
 use crate::service::Service;
-use crate::tokio_env::TokioEnv;
+use crate::shard::env::TokioEnv;
+use crate::telemetry::load::imbalance_of;
+use crate::telemetry::metrics::ShardMetrics;
+use crate::telemetry::outage::Outage;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;

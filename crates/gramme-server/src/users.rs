@@ -9,14 +9,11 @@
 //! audit    logs the orders that change the cluster
 //! ```
 
-pub(crate) mod audit;
-pub(crate) mod between;
-pub(crate) mod change;
 pub(crate) mod grants;
 pub(crate) mod refusals;
 pub(crate) mod tokens;
 
-use crate::settings::Token;
+use crate::config::settings::Token;
 use gramme_core::gossip::user::{Right, Scope, TokenHash, User};
 use gramme_node::Accounts;
 use std::collections::{BTreeMap, BTreeSet};

@@ -24,7 +24,6 @@ pub mod rng;
 pub mod timer;
 
 use crate::world::agenda::{Agenda, Happening};
-use crate::world::armed;
 use crate::world::clock::HostClock;
 use crate::world::disk::{Disk, DiskProfile};
 use crate::world::executor::{Executor, Owner, Polled, Ready};

@@ -10,7 +10,7 @@
 //! ([`Engine::is_short_of_room`]). After a failed sync the engine refuses every write.
 
 mod damage;
-mod journal;
+pub(crate) mod journal;
 mod manifest;
 mod merging;
 mod rows;

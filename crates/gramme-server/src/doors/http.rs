@@ -4,53 +4,34 @@
 //! `application/problem+json`. The door never ignores what it does not know: it refuses unknown paths, parameters and
 //! `Gramme-` headers.
 
+pub(crate) mod admin;
 mod admit;
-mod attributes;
 mod browsers;
-mod buckets;
-mod busy;
-mod changes;
-mod cluster;
-mod conditions;
-mod copies;
-mod exact;
-mod fields;
+pub(crate) mod data;
 mod head;
 mod input;
-mod kv;
-mod list;
-mod load;
 mod methods;
-mod names;
-mod output;
-mod overview;
-mod plan;
 mod problem;
-mod repair;
-mod restore;
-mod ring;
 mod routes;
-mod transfers;
-mod ui;
-mod upgrade;
-mod users;
-mod waiting;
 
-use super::memory_limit::PATIENCE;
-use super::{ConnectionPermit, connection_limit};
-use crate::mailbox::Door;
-use crate::metrics::{Op, RequestResult, ShardMetrics};
+use super::ConnectionPermit;
+use crate::config::tls::Begun;
+use crate::net::connection_limit;
+use crate::net::memory_limit::PATIENCE;
 use crate::run::Phase;
+use crate::runtime::mailbox::Door;
 use crate::service::{Service, failure_of};
-use crate::tls::Begun;
+use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
+pub(crate) use admin::overview::Overview;
 use admit::admit;
-pub(crate) use overview::Overview;
+use data::kv;
 
 use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
+use data::waiting::Waited;
 use gramme_core::Outcome;
 use gramme_node::request;
 use hyper::body::Incoming;
@@ -63,7 +44,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::net::TcpStream;
-use waiting::Waited;
 
 /// The result of a request, for metrics that need more than the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,48 +4,28 @@
 //! A connection stays on one shard's thread. The door checks arguments and permissions, and hands commands over keys to the node,
 //! which runs them in rounds (`docs/commands.md`). Commands that arrive together share a round, and are answered in one write.
 
-mod acl;
-mod channels;
-mod clients;
-mod command;
-mod conflicts;
-mod connection;
-mod copies;
-mod figures;
-mod flush;
-mod gramme;
-mod handlers;
-mod keyspace;
-mod legacy;
-mod parts;
-mod pipeline;
-mod publish;
-mod rights;
-mod rounds;
-mod scope;
-mod script;
+pub(crate) mod commands;
+pub(crate) mod conn;
+pub(crate) mod dispatch;
 mod session;
-mod shared;
-mod slots;
-mod slow;
-mod transaction;
-mod unread;
-mod waiting;
+mod state;
 
 use super::ConnectionPermit;
-use super::memory_limit::{MemoryPermit, Silent};
+use crate::config::tls::{Begun, HANDSHAKE};
 use crate::keys::ShardHandle;
+use crate::net::memory_limit::{MemoryPermit, Silent};
+pub(crate) use crate::peers::channels::Channels;
 use crate::run::Phase;
-use crate::tls::{Begun, HANDSHAKE};
 use bytes::BytesMut;
-pub(crate) use channels::Channels;
-use connection::{Connection, Moved};
+use conn::connection::{Connection, Moved};
+use conn::pipeline::{Batch, Taken, take_commands};
+use conn::unread;
 use gramme_commands::{glob, table, word};
 use gramme_core::limits::{ARRIVING_SMALL_BYTES, PIPELINE_BYTES_MAX, UNREAD_PAUSE_BYTES};
 use gramme_wire::resp::Parser;
-use pipeline::{Batch, Taken, take_commands};
 use session::Session;
-pub(crate) use shared::Shared;
+pub(crate) use state::Shared;
+use state::clients;
 use tokio::net::TcpStream;
 
 /// Serves one client until it hangs up or breaks the protocol, or until this node drains.

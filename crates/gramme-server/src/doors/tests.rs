@@ -1,8 +1,8 @@
 //! A node with users, each of whom lacks one right, for the tests of both doors.
 
-use crate::cluster_file::ClusterFile;
+use crate::config::cluster_file::ClusterFile;
+use crate::config::settings::Settings;
 use crate::run::{Addresses, Server, Sockets};
-use crate::settings::Settings;
 use gramme_core::gossip::user::Right::{self, Admin, Metrics, Read, Write};
 use gramme_core::{Layout, Member};
 use serde_json::Value;

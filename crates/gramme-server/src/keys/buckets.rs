@@ -193,7 +193,7 @@ async fn delete(service: &Service, bucket: &str, key: &[u8], record: &Record) ->
         context: Some(Context::of(record, None)),
         // FLUSHDB sends no events in Redis.
         events: service.cluster.channels.notifications().flags.is_on().then(Box::default),
-        ..Put::new(key, Content::Tombstone, crate::random::request_id())
+        ..Put::new(key, Content::Tombstone, crate::os::random::request_id())
     };
     super::put(service, REQUEST_MS, put).await
 }

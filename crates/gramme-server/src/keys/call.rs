@@ -1,10 +1,10 @@
 //! Has the shard that owns a key serve a request.
 
 use super::receipts::Receipts;
-use crate::metrics::ShardMetrics;
+use crate::os::random::Random;
 use crate::peers::Relay;
-use crate::random::Random;
 use crate::service::{Service, failure_of};
+use crate::telemetry::metrics::ShardMetrics;
 use gramme_core::bucket::Mode;
 use gramme_core::gossip::level::NUMBERS_FROM;
 use gramme_core::limits::REQUEST_MS;

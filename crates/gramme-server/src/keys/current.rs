@@ -1,6 +1,6 @@
 //! What a read says of a key's present value.
 
-use crate::time;
+use crate::text::time;
 use gramme_commands::Current;
 use gramme_core::Sibling;
 use gramme_node::request::Got;

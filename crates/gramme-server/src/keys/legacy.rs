@@ -11,7 +11,7 @@ mod write;
 use super::client::KeyClient;
 use super::current::current;
 use super::turn::Turn;
-use crate::script_timer;
+use crate::os::script_timer;
 use crate::service::of_several;
 pub(crate) use busy::BusyKeys;
 use busy::Part;

@@ -3,10 +3,10 @@
 
 use super::scripts::Scripts;
 use super::{Presence, Roster};
+use crate::config::identity::Identity;
+use crate::config::tls::Tls;
 use crate::doors::resp::Channels;
-use crate::identity::Identity;
-use crate::tls::Tls;
-use crate::tokio_env::wall_ms;
+use crate::shard::env::wall_ms;
 use crate::users::Users;
 use gramme_core::context::Secret;
 use gramme_core::gossip::level::NUMBERS_FROM;

@@ -3,7 +3,7 @@
 
 use super::Peers;
 use super::meet::MeetError;
-use crate::sending::write_all;
+use crate::net::sending::write_all;
 use bytes::{Buf, BytesMut};
 use gramme_core::NodeId;
 use gramme_core::limits::{

@@ -5,7 +5,7 @@
 //! If the client has them and the other node does not hear it, they come twice. No element is lost if one node fails.
 
 use super::Links;
-use crate::random;
+use crate::os::random;
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_core::limits::{DELIVERIES_BYTES_MAX, DELIVERY_MS};
@@ -114,7 +114,7 @@ impl Deliveries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::inbox::Inbox;
+    use crate::runtime::inbox::Inbox;
     use gramme_core::Key;
     use gramme_core::collection::Kind;
     use tokio::task::LocalSet;

@@ -186,7 +186,7 @@ async fn connect(address: &str) -> Result<TcpStream, MeetError> {
 /// Returns a random delay, so that shards that lost a peer at the same moment do not all call it again at the same
 /// moment.
 fn jitter() -> Duration {
-    Duration::from_millis(crate::random::word() % PAUSE_MIN.as_millis() as u64)
+    Duration::from_millis(crate::os::random::word() % PAUSE_MIN.as_millis() as u64)
 }
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);

@@ -3,7 +3,7 @@
 
 use super::ClusterState;
 use super::connection::Connection;
-use crate::inbox::Inbox;
+use crate::runtime::inbox::Inbox;
 use gramme_core::NodeId;
 use gramme_core::limits::PEER_QUEUE_BYTES_MAX;
 use gramme_node::Event;

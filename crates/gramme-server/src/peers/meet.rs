@@ -185,8 +185,8 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
 
 fn mine(peers: &Peers) -> Hello {
     let mut nonce = [0; 16];
-    nonce[..8].copy_from_slice(&crate::random::word().to_le_bytes());
-    nonce[8..].copy_from_slice(&crate::random::word().to_le_bytes());
+    nonce[..8].copy_from_slice(&crate::os::random::word().to_le_bytes());
+    nonce[8..].copy_from_slice(&crate::os::random::word().to_le_bytes());
     let layout = peers.cluster.ring().reads.hash();
     // Refuses nodes before release 5feb7bb, and those that cannot read the formats that this cluster uses.
     let critical = EXTENDS | features_of(peers.cluster.users.level());

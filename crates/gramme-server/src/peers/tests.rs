@@ -2,9 +2,9 @@
 //! and no `Node` behind them.
 
 use super::*;
-use crate::identity::Identity;
-use crate::metrics::Metrics;
-use crate::store::Store;
+use crate::config::identity::Identity;
+use crate::config::store::Store;
+use crate::telemetry::metrics::Metrics;
 use gramme_core::{ClusterId, Layout, LayoutHash, Member, StoreId};
 use gramme_node::{Event, Peer, Ring};
 use gramme_storage::memory::MemoryEngine;

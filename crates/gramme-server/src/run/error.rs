@@ -1,8 +1,8 @@
 //! The reasons why a server does not start, or ends.
 
-use crate::cluster_file::ClusterFileError;
-use crate::identity::IdentityError;
-use crate::settings::SettingsError;
+use crate::config::cluster_file::ClusterFileError;
+use crate::config::identity::IdentityError;
+use crate::config::settings::SettingsError;
 use gramme_core::NodeId;
 use gramme_storage::fjall::OpenError;
 use std::fmt;

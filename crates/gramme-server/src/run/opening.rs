@@ -2,10 +2,10 @@
 //! they go on to another node.
 
 use super::{RunError, Sockets, runtime};
+use crate::config::tls::Tls;
 use crate::doors::ConnectionLimit;
 use crate::doors::http::while_opening;
-use crate::mailbox::Door;
-use crate::tls::Tls;
+use crate::runtime::mailbox::Door;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -79,7 +79,7 @@ const LOADING: &[u8] =
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::Settings;
+    use crate::config::settings::Settings;
     use std::io::{Read, Write};
     use std::net::TcpStream;
 

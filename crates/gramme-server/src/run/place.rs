@@ -1,8 +1,8 @@
 //! Finds the name of a node and the addresses that it tells the others.
 
 use super::RunError;
+use crate::config::settings::Settings;
 use crate::service::Place;
-use crate::settings::Settings;
 use gramme_core::Member;
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,10 +1,10 @@
 //! The listening sockets of a server, and the thread that accepts connections and deals them to the shards.
 
 use super::{Phase, RunError};
-use crate::mailbox::{Door, Letter};
+use crate::config::settings::{ClientTls, Settings};
+use crate::config::tls::Tls;
+use crate::runtime::mailbox::{Door, Letter};
 use crate::service::Service;
-use crate::settings::{ClientTls, Settings};
-use crate::tls::Tls;
 use gramme_core::limits::CLIENTS_MAX;
 use gramme_storage::Engine;
 use rustix::io::Errno;

@@ -3,11 +3,13 @@
 use super::problem::Problem;
 use super::routes::{self, Needs, Order, Route};
 use super::{PATIENCE, input};
-use crate::doors::caller::Caller;
+use crate::config::settings::Token;
+use crate::net::caller::Caller;
 use crate::service::Service;
-use crate::settings::Token;
+use crate::service::node_auth;
+use crate::telemetry::audit;
 use crate::users::refusals::Why;
-use crate::users::{Presented, Users, Who, audit, between};
+use crate::users::{Presented, Users, Who};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, Response, StatusCode, Uri, header};
@@ -69,8 +71,8 @@ pub(super) fn may_read(service: &Service, headers: &HeaderMap, key: &Key) -> boo
 /// Returns who sends a request with these headers; `None` if the headers hold no valid token.
 pub(super) fn who(service: &Service, headers: &HeaderMap) -> Option<Who> {
     let is_peer = || {
-        let proof = headers.get(between::HEADER)?;
-        between::is_valid(&service.cluster, proof.as_bytes()).then_some(Who::Node)
+        let proof = headers.get(node_auth::HEADER)?;
+        node_auth::is_valid(&service.cluster, proof.as_bytes()).then_some(Who::Node)
     };
     who_of(&service.cluster.users, service.token.as_ref(), headers).or_else(is_peer)
 }

@@ -1,11 +1,11 @@
 //! Damaged heads of requests: each part is refused with a problem that can be sent, or read.
 
-use super::attributes;
-use super::conditions::Conditions;
+use super::data::attributes;
+use super::data::conditions::Conditions;
+use super::data::output::Form;
 use super::input;
-use super::output::Form;
 use super::problem::Problem;
-use crate::cluster_file::ClusterFile;
+use crate::config::cluster_file::ClusterFile;
 use crate::damaged::samples;
 use crate::keys::Cursor;
 use crate::users::grants;

@@ -2,8 +2,8 @@
 //! end of the last request. A client may keep a connection open between requests for as long as it likes, so here the
 //! time starts with the first byte of the head. Between requests, this also notes that the connection is empty.
 
-use crate::doors::memory_limit::PATIENCE;
-use crate::emptied;
+use crate::net::emptied;
+use crate::net::memory_limit::PATIENCE;
 use hyper::rt::{Sleep, Timer};
 use std::io::{self, IoSlice};
 use std::pin::Pin;

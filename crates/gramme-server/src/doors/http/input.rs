@@ -1,11 +1,11 @@
 //! Reads what a request asks for beyond its path: query, headers and body. Each part is read once, into a type that
 //! holds only checked values. Unknown words are refused with a suggestion, and never ignored.
 
-use super::attributes::META_PREFIX;
+use super::data::attributes::META_PREFIX;
 use super::problem::{Problem, level, unknown};
-use crate::doors::memory_limit::{MemoryPermit, PATIENCE, Silent};
-use crate::doors::words;
+use crate::net::memory_limit::{MemoryPermit, PATIENCE, Silent};
 use crate::service::Service;
+use crate::text::options;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
 use bytes::{Bytes, BytesMut};
@@ -21,7 +21,7 @@ pub(super) type Parameters = Vec<(String, Vec<u8>)>;
 
 /// The number of answers that a request wants, and how long it waits for them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Consistency {
+pub(crate) struct Consistency {
     pub(super) r: Option<Level>,
     pub(super) w: Option<Level>,
     pub(super) pr: u8,
@@ -142,7 +142,7 @@ pub(super) fn consistency_of(text: &str, layout: &Layout) -> Result<Consistency,
     for part in text.split(';').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
         let (name, value) = (name.trim(), value.trim());
-        let of_homes = || words::homes(name, value, layout).map_err(Problem::bad_request);
+        let of_homes = || options::homes(name, value, layout).map_err(Problem::bad_request);
         match name {
             "r" => asked.r = Some(level(name, value, layout)?),
             "w" => asked.w = Some(level(name, value, layout)?),
@@ -205,15 +205,15 @@ pub(super) fn ttl_ms(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
 /// Without the header, the door makes a random request id.
 pub(super) fn request_id(headers: &HeaderMap) -> Result<RequestId, Problem> {
     let Some(text) = text_of(headers, "idempotency-key")? else {
-        return Ok(crate::random::request_id());
+        return Ok(crate::os::random::request_id());
     };
-    words::request("Idempotency-Key", text).map_err(Problem::bad_request)
+    options::request("Idempotency-Key", text).map_err(Problem::bad_request)
 }
 
 /// Returns `Content-Type` as the client sent it.
 pub(super) fn content_type(headers: &HeaderMap) -> Result<Bytes, Problem> {
     let value = headers.get(header::CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
-    words::check_content_type("Content-Type", value).map_err(Problem::bad_request)?;
+    options::check_content_type("Content-Type", value).map_err(Problem::bad_request)?;
     Ok(Bytes::copy_from_slice(value))
 }
 
@@ -353,7 +353,7 @@ const HEADERS: [&str; 8] = [
     "gramme-buffered",
     "gramme-consistency",
     "gramme-context",
-    super::exact::HEADER,
+    super::data::exact::HEADER,
     "gramme-explain",
     "gramme-min",
     "gramme-retry",

@@ -21,7 +21,7 @@ pub(super) async fn refuse(method: Method, uri: Uri) -> Problem {
 /// Returns what to do in place of a method that this kind of path does not take.
 fn meant(method: &Method, path: &str) -> Option<&'static str> {
     Some(match (path, method.as_str()) {
-        (_, "PATCH") if path.starts_with(super::kv::PREFIX) => "use PUT to write a key",
+        (_, "PATCH") if path.starts_with(super::data::kv::PREFIX) => "use PUT to write a key",
         ("/v1/buckets/{bucket}", "POST" | "PATCH") => "use PUT to change a bucket's settings",
         ("/v1/buckets/{bucket}", "DELETE") => {
             "POST to /v1/buckets/BUCKET/remove deletes a bucket's keys and settings"

@@ -1,6 +1,6 @@
 //! Errors as `application/problem+json`: one clear sentence, whether to try again, and what became of the write.
 
-use crate::doors::words;
+use crate::text::options;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use gramme_core::bucket::Level;
@@ -202,15 +202,15 @@ impl From<BadContext> for Problem {
 
 /// Makes the problem for an unknown word. It suggests the nearest known word, or lists all.
 pub(crate) fn unknown(what: &str, word: &str, known: &[&str]) -> Problem {
-    Problem::bad_request(words::unknown(what, word, known))
+    Problem::bad_request(options::unknown(what, word, known))
 }
 
 /// Makes the problem for a level that cannot be read.
 pub(crate) fn level_problem(name: &str, text: &str) -> Problem {
-    Problem::bad_request(words::bad_level(name, text))
+    Problem::bad_request(options::bad_level(name, text))
 }
 
 /// Reads a level, and checks that the cluster keeps so many copies.
 pub(crate) fn level(name: &str, text: &str, layout: &Layout) -> Result<Level, Problem> {
-    words::level(name, text, layout).map_err(Problem::bad_request)
+    options::level(name, text, layout).map_err(Problem::bad_request)
 }

@@ -1,10 +1,11 @@
 //! All routes of the HTTP door: for each path and method the right that it needs, whether it is an order, and the code
 //! that answers. The door refuses a user who lacks the right before that code runs.
 
-use super::{
-    buckets, changes, cluster, copies, fields, input, kv, list, overview, plan, repair, restore, ring,
-    transfers, ui, upgrade, users,
+use super::admin::{
+    buckets, changes, cluster, overview, plan, records, repair, restore, ring, transfers, ui, upgrade, users,
 };
+use super::data::{fields, kv, list};
+use super::input;
 use crate::service::Service;
 use axum::http::{Method, Uri};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
@@ -123,7 +124,7 @@ pub(super) static ROUTES: &[Route] = &[
     row(Method::POST, "/v1/cluster/transfers", All(Admin), Some(Order::Body), || post(transfers::post)),
     row(Method::POST, "/v1/cluster/repair/now", All(Admin), Some(Order::Path), || post(repair::now)),
     row(Method::POST, "/v1/cluster/repair/verify", All(Admin), Some(Order::Path), || post(repair::verify)),
-    row(Method::GET, "/v1/cluster/records", All(Admin), None, || get(copies::get)),
+    row(Method::GET, "/v1/cluster/records", All(Admin), None, || get(records::get)),
     row(Method::POST, "/v1/cluster/records", All(Admin), Some(Order::Path), || post(restore::post)),
 
     row(Method::GET, "/v1/users", All(Admin), None, || get(users::all)),
@@ -146,11 +147,11 @@ const fn row(
 /// Returns the bucket that a URI is about, and how its keys begin.
 pub(super) fn keys_in(uri: &Uri) -> Result<(String, Vec<u8>), super::Problem> {
     let path = uri.path();
-    if let Some(rest) = path.strip_prefix(super::kv::PREFIX)
+    if let Some(rest) = path.strip_prefix(super::data::kv::PREFIX)
         && !rest.contains('/')
         && !input::names_key(uri)
     {
-        let bucket = input::bucket_of(uri, super::kv::PREFIX)?;
+        let bucket = input::bucket_of(uri, super::data::kv::PREFIX)?;
         let asked = input::query(uri, &list::PARAMETERS)?;
         let prefix = asked.into_iter().find_map(|(name, value)| (name == "prefix").then_some(value));
         return Ok((bucket, prefix.unwrap_or_default()));
@@ -158,7 +159,7 @@ pub(super) fn keys_in(uri: &Uri) -> Result<(String, Vec<u8>), super::Problem> {
     if path.starts_with(buckets::PREFIX) {
         return Ok((input::bucket_of(uri, buckets::PREFIX)?, Vec::new()));
     }
-    let prefix = if path.starts_with(cluster::RING) { cluster::RING } else { super::kv::PREFIX };
-    let (key, _) = input::key_and(uri, prefix, &[super::kv::ADD])?;
+    let prefix = if path.starts_with(cluster::RING) { cluster::RING } else { super::data::kv::PREFIX };
+    let (key, _) = input::key_and(uri, prefix, &[super::data::kv::ADD])?;
     Ok((key.bucket().to_owned(), key.key().to_vec()))
 }

@@ -8,19 +8,23 @@ pub(super) mod config;
 pub(super) mod help;
 pub(super) mod sentinel;
 pub(super) mod server;
+pub(crate) mod slots;
 pub(super) mod subscribe;
 
-use super::clients::Listed;
-use super::command::Command;
-use super::handlers::{Handler, ReplyFuture, handler};
-use super::scope::Scope;
-use super::transaction::{self, Queue, Watched};
-use super::{ShardHandle, parts, rights, table, word};
-use crate::doors::words;
+use super::commands::transaction;
+use super::commands::transaction::{Queue, Watched};
+use super::conn::permissions;
+use super::conn::scope::Scope;
+use super::dispatch::command::Command;
+use super::dispatch::handlers::{Handler, ReplyFuture, handler};
+use super::dispatch::parts;
+use super::state::clients::Listed;
+use super::{ShardHandle, table, word};
 use crate::keys::databases;
 use crate::keys::databases::Closed;
 use crate::peers::Delivery;
 use crate::service::Service;
+use crate::text::options;
 use crate::users::refusals::Why;
 use crate::users::{DEFAULT, Presented, Who};
 use blocked::Blocked;
@@ -42,7 +46,7 @@ use std::time::Instant;
 use subscribe::{SUBJECTS, Subscriptions};
 
 /// The state of one connection.
-pub(super) struct Session {
+pub(crate) struct Session {
     pub(super) listed: Listed,
     version: Version,
     /// Who the client is; `None` until it has authenticated.
@@ -127,7 +131,7 @@ impl Session {
 
     fn set_who(&mut self, who: Option<Who>) {
         let may = |check: fn(&Who) -> bool| who.as_ref().is_some_and(|who| who.is_admin() || check(who));
-        self.scope.may_list_channels = may(|who| who.may_with(Right::Read, rights::CHANNELS, b""));
+        self.scope.may_list_channels = may(|who| who.may_with(Right::Read, permissions::CHANNELS, b""));
         self.scope.may_use_all_databases = may(|who| who.may(Right::Read) && who.may(Right::Write));
         self.scope.is_admin = may(|_| false);
         self.who = who;
@@ -161,7 +165,7 @@ impl Session {
             None if !entry.needs_no_auth() => Err(Reply::Error("NOAUTH Authentication required.".into())),
             Some(who) if !who.is_admin() => {
                 let address = self.listed.client().address;
-                rights::check(service, who, self.scope, entry, args, address).map(|()| entry)
+                permissions::check(service, who, self.scope, entry, args, address).map(|()| entry)
             }
             _ => Ok(entry),
         })
@@ -221,10 +225,9 @@ impl Session {
                     && ![Right::Read, Right::Write].iter().all(|&right| who.may_with(right, bucket, b""))
             });
         let has_closed_channels = matches!(entry.run, Run::Script)
-            && self
-                .who
-                .as_ref()
-                .is_some_and(|who| !who.is_admin() && !who.may_with(Right::Write, rights::CHANNELS, b""));
+            && self.who.as_ref().is_some_and(|who| {
+                !who.is_admin() && !who.may_with(Right::Write, permissions::CHANNELS, b"")
+            });
         match Command::parse(entry, args, shard, Scope { has_limits, has_closed_channels, ..self.scope }) {
             Some(Ok(command)) if explain => Dispatched::Data(command.explained()),
             Some(Ok(command)) => Dispatched::Data(command),
@@ -399,7 +402,7 @@ impl Session {
         match args {
             [_] => {}
             [_, level] if word(level) == "default" => self.scope = Scope { r: None, w: None, ..self.scope },
-            [_, level] => match words::level("GRAMME.CONSISTENCY", &word(level), &shard.service.layout()) {
+            [_, level] => match options::level("GRAMME.CONSISTENCY", &word(level), &shard.service.layout()) {
                 Ok(level) => self.scope = Scope { r: Some(level), w: Some(level), ..self.scope },
                 Err(sentence) => return Reply::err(sentence),
             },
@@ -474,7 +477,7 @@ fn unknown_command(args: &[Bytes]) -> Reply {
     if called.starts_with(OURS) {
         let ours = |name: &&str| name.starts_with(OURS);
         let known: Vec<&str> = table::all().iter().map(|entry| entry.name).filter(ours).collect();
-        return Reply::err(words::unknown("command", &called, &known));
+        return Reply::err(options::unknown("command", &called, &known));
     }
     let shown =
         |bytes: &[u8], max: usize| String::from_utf8_lossy(&bytes[..bytes.len().min(max)]).into_owned();

@@ -1,11 +1,12 @@
 //! A connection whose client is blocked, and CLIENT UNBLOCK, by which another client ends that.
 
 use super::Session;
-use crate::doors::resp::copies::AwaitedCopies;
-use crate::doors::resp::slow::Began;
-use crate::doors::resp::waiting::Waiting;
-use crate::doors::resp::{ShardHandle, pipeline, word};
-use crate::metrics::Op;
+use crate::doors::resp::commands::wait::AwaitedCopies;
+use crate::doors::resp::conn::pipeline;
+use crate::doors::resp::dispatch::waiting::Waiting;
+use crate::doors::resp::state::slow_log::Began;
+use crate::doors::resp::{ShardHandle, word};
+use crate::telemetry::metrics::Op;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_wire::Outgoing;
@@ -44,7 +45,7 @@ impl Awaited {
 
 /// Where another client leaves its CLIENT UNBLOCK. It exists as long as the client is blocked.
 #[derive(Default)]
-pub(in crate::doors::resp) struct Unblocking {
+pub(crate) struct Unblocking {
     request: Mutex<Option<Request>>,
     bell: Notify,
 }

@@ -3,8 +3,8 @@
 use super::blocked::unblock;
 use super::{Session, unknown_subcommand, word, wrong_number};
 use crate::doors::resp::ShardHandle;
-use crate::doors::resp::clients::Client;
-use crate::doors::resp::handlers::ReplyFuture;
+use crate::doors::resp::dispatch::handlers::ReplyFuture;
+use crate::doors::resp::state::clients::Client;
 use crate::users::{DEFAULT, Users};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;

@@ -3,11 +3,14 @@
 
 use super::sentinel::{others, parts, run_id};
 use super::{unknown_subcommand, word, wrong_number};
-use crate::doors::resp::scope::Scope;
-use crate::doors::resp::slots::{self, SLOTS};
-use crate::doors::resp::{ShardHandle, keyspace};
-use crate::readiness::{self, Readiness};
+use crate::doors::resp::ShardHandle;
+use crate::doors::resp::commands::keyspace;
+use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::session::slots;
+use crate::doors::resp::session::slots::SLOTS;
 use crate::service::Service;
+use crate::service::readiness;
+use crate::service::readiness::Readiness;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
 use gramme_core::NodeId;

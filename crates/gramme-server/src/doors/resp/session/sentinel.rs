@@ -1,7 +1,6 @@
 //! SENTINEL: tells clients which node to use. Every node acts as a Sentinel, and all name the same node as the master,
 //! whatever name the client asks for. Any node serves any command, so the master has no other duty.
 
-pub(in crate::doors::resp) mod events;
 pub(in crate::doors::resp) mod failover;
 
 use super::{Session, unknown_subcommand, word, wrong_number};

@@ -1,13 +1,13 @@
 //! INFO and TIME, with which clients and tools look at a server before they use it.
 
 use super::sentinel::run_id;
-use crate::doors::resp::figures::{Figures, Line};
+use crate::doors::resp::state::stats::{Figures, Line};
 use crate::doors::resp::word;
 use crate::keys::buckets;
-use crate::mailbox::Door;
-use crate::memory::status_bytes;
+use crate::runtime::mailbox::Door;
 use crate::service::Service;
-use crate::tally::RedisTally;
+use crate::telemetry::memory::status_bytes;
+use crate::telemetry::tally::RedisTally;
 use bytes::Bytes;
 use gramme_commands::REDIS_VERSION;
 use gramme_storage::Engine;

@@ -2,9 +2,9 @@
 
 use super::Session;
 use crate::doors::resp::ShardHandle;
-use crate::doors::resp::channels::Subscriber;
-use crate::doors::resp::rights;
+use crate::doors::resp::conn::permissions;
 use crate::doors::resp::word;
+use crate::peers::channels::Subscriber;
 use crate::service::Service;
 use bytes::{Buf, Bytes};
 use gramme_commands::table::Entry;
@@ -146,7 +146,9 @@ impl Session {
         self.look_again(service);
         let Some(who) = &self.who else { return false };
         SUBJECTS.into_iter().all(|subject| {
-            self.subscriptions.names[subject as usize].iter().all(|name| rights::may_hear(who, subject, name))
+            self.subscriptions.names[subject as usize]
+                .iter()
+                .all(|name| permissions::may_hear(who, subject, name))
         })
     }
 

@@ -4,10 +4,10 @@
 //! Invariant: a node names a new master only together with publishing the change, so a client that asks once and then
 //! waits for `+switch-master` misses none.
 
-use super::events::{SDOWN, SWITCH_MASTER};
 use super::{NAMES, others, parts};
-use crate::readiness;
+use crate::peers::sentinel_events::{SDOWN, SWITCH_MASTER};
 use crate::service::Service;
+use crate::service::readiness;
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_core::limits::{SENTINEL_NAME_BYTES_MAX, SENTINEL_NAMES_MAX};

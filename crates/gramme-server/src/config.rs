@@ -1,0 +1,7 @@
+//! What a node loads at its start: settings, cluster file, identity, certificates and store.
+
+pub mod cluster_file;
+pub mod identity;
+pub mod settings;
+pub(crate) mod store;
+pub(crate) mod tls;

@@ -1,0 +1,317 @@
+//! The identity of a data directory: the node that it belongs to, and what this node must know to tell whether the
+//! directory has lost anything. [`gramme_node::data_state`] has the rules.
+//!
+//! Invariant: when a peer shows a store id, this node first makes that id durable and then answers the peer. A
+//! directory counts as complete only once this state is durable. The versions of values depend neither on the store id
+//! nor on this state: every start makes new incarnations.
+//!
+//! `docs/format/identity.md` describes the rows and their bytes.
+
+use crate::config::store::Store;
+use gramme_core::codec::{BadBytes, Writer, seal, unseal};
+use gramme_core::{NodeId, StoreId};
+use gramme_node::data_state::{DataState, Directory, Hearsay, KnownStores};
+use gramme_node::rows::{KIND_IDENTITY, KIND_PEER, node_row};
+use gramme_storage::{Batch, Engine, EngineError, LOSS_ROW, Scan};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// This node's identity, as its store keeps it.
+pub(crate) struct Identity {
+    engine: Store,
+    node: NodeId,
+    directory: Directory,
+}
+
+/// The reasons why a node does not start on a data directory. Nothing was changed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum IdentityError {
+    /// The directory belongs to another member.
+    OtherMember {
+        /// The id of the member that owns the directory.
+        found: NodeId,
+        expected: NodeId,
+    },
+    /// A newer release wrote the identity.
+    Newer(u8),
+    Disk(EngineError),
+}
+
+impl fmt::Display for IdentityError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            IdentityError::OtherMember { found, expected } => write!(
+                f,
+                "it belongs to member {found}, but node.id says {expected}: give each member its own directory, or correct node.id"
+            ),
+            IdentityError::Newer(version) => write!(
+                f,
+                "its identity has format version {version}, which this release does not know: start the newer release"
+            ),
+            IdentityError::Disk(e) => write!(f, "its identity cannot be read or written: {e}"),
+        }
+    }
+}
+
+impl std::error::Error for IdentityError {}
+
+impl From<EngineError> for IdentityError {
+    fn from(e: EngineError) -> IdentityError {
+        IdentityError::Disk(e)
+    }
+}
+
+impl Identity {
+    /// Reads the identity of an open store. A new store gets one, which is durable when this resolves. If the identity
+    /// is garbled, the store gets a new one, counts as lost, and keeps its data.
+    pub(crate) async fn open(
+        engine: Store,
+        node: NodeId,
+        members: impl IntoIterator<Item = NodeId>,
+    ) -> Result<Identity, IdentityError> {
+        let others: BTreeSet<NodeId> = members.into_iter().filter(|&member| member != node).collect();
+        let peers = read_peers(&engine).await?;
+        let found = match engine.get(&node_row(KIND_IDENTITY, &[])).await {
+            Ok(Some(bytes)) => Some(decode_identity(&bytes)),
+            Ok(None) => None,
+            Err(EngineError::Corrupt(_)) => Some(Err(BadBytes::Checksum)),
+            Err(e) => return Err(e.into()),
+        };
+        let fresh = StoreId(crate::os::random::word());
+        let mut elsewhere = Vec::new();
+        let (store, state, is_new) = match found {
+            Some(Ok((found, ..))) if found != node => {
+                return Err(IdentityError::OtherMember { found, expected: node });
+            }
+            Some(Err(BadBytes::Version(version))) => return Err(IdentityError::Newer(version)),
+            Some(Ok((_, store, state, known))) => {
+                elsewhere = known;
+                (store, state, false)
+            }
+            Some(Err(_)) => {
+                tracing::error!(%node, "the identity of this node's store is garbled, so the store gets a new one: its data is used, but reads do not count its \"not found\" until it is refilled");
+                (fresh, DataState::Refilling, true)
+            }
+            None => (fresh, DataState::Unverified, true),
+        };
+        let directory = Directory::new(store, state, elsewhere, peers, others);
+        let is_proven = directory.state() != state;
+        let identity = Identity { engine, node, directory };
+        if is_new || is_proven {
+            identity.save().await?;
+        }
+        Ok(identity)
+    }
+
+    /// Returns whether a store has an identity, even a garbled one or another member's. Changes nothing.
+    pub(crate) async fn exists(engine: &Store) -> Result<bool, IdentityError> {
+        match engine.get(&node_row(KIND_IDENTITY, &[])).await {
+            Ok(Some(_)) | Err(EngineError::Corrupt(_)) => Ok(true),
+            // It may be among the rows that the engine has lost.
+            Ok(None) => Ok(engine.get(&LOSS_ROW).await?.is_some()),
+            Err(e) => Err(e.into()),
+        }
+    }
+
+    /// Returns the id of the data directory.
+    pub(crate) fn store(&self) -> StoreId {
+        self.directory.store()
+    }
+
+    pub(crate) fn state(&self) -> DataState {
+        self.directory.state()
+    }
+
+    /// Returns the state of the data directory as the log and `/v1/cluster/status` name it.
+    pub(crate) fn trust(&self) -> &'static str {
+        match self.state() {
+            DataState::Unverified => "proving",
+            DataState::Complete => "continuous",
+            DataState::Refilling | DataState::Filling => "lost",
+        }
+    }
+
+    /// Remembers the store id that a peer shows. The peer must have proved that it knows the cluster's secret. Returns
+    /// the store id by which this node has known the peer until now, if it has; the caller tells it to the peer. The
+    /// shown id is durable when this resolves.
+    pub(crate) async fn meet(
+        &mut self,
+        peer: NodeId,
+        shown: StoreId,
+    ) -> Result<Option<StoreId>, EngineError> {
+        let before = self.directory.stores_of(peer);
+        let (known, answer) = self.directory.meet(peer, shown);
+        if before != Some(known) {
+            if before.is_some() {
+                tracing::error!(%peer, store = %shown, "a member came back with another store: its disk was lost, emptied or swapped; reads do not count its \"not found\" until it is refilled");
+            }
+            let mut batch = Batch::new();
+            batch.set(node_row(KIND_PEER, &peer.0.to_be_bytes()), encode_peer(known));
+            self.engine.commit(batch).await?;
+            self.directory.remember(peer, known);
+        }
+        Ok(answer)
+    }
+
+    /// Takes note of the store id that a peer remembers of this node. The peer must have proved that it knows the
+    /// cluster's secret. Returns the state of the data directory, if that has changed. The change is durable when this
+    /// resolves.
+    pub(crate) async fn told(
+        &mut self,
+        peer: NodeId,
+        remembered: Option<StoreId>,
+    ) -> Result<Option<DataState>, EngineError> {
+        let changed = self.change(|directory| directory.told(peer, remembered)).await?;
+        if changed == Some(DataState::Refilling) {
+            tracing::error!(node = %self.node, %peer, "a peer knows this node with another store: this node's disk was lost, emptied or swapped; it takes writes, but reads do not count its \"not found\" until it is refilled");
+        }
+        Ok(changed)
+    }
+
+    /// Takes note of the present members of the ring, and of what is known of members that may never have started.
+    /// Returns the same as [`Identity::told`]. If the disk refuses the change, the next ring or handshake tries it
+    /// again.
+    pub(crate) async fn members_are(
+        &mut self,
+        members: impl IntoIterator<Item = NodeId>,
+        hearsay: Hearsay,
+    ) -> Result<Option<DataState>, EngineError> {
+        let others = members.into_iter().filter(|&member| member != self.node).collect();
+        self.change(|directory| directory.members_are(others, hearsay)).await
+    }
+
+    /// Records that a shard has refilled every partition that it owns, after this node has lost data. Returns the same
+    /// as [`Identity::told`].
+    pub(crate) async fn shard_is_refilled(
+        &mut self,
+        shard: usize,
+        shards: usize,
+    ) -> Result<Option<DataState>, EngineError> {
+        self.change(|directory| directory.shard_is_refilled(shard, shards)).await
+    }
+
+    /// Changes the directory, and stores it if `change` says that there is something to store.
+    async fn change(
+        &mut self,
+        change: impl FnOnce(&mut Directory) -> bool,
+    ) -> Result<Option<DataState>, EngineError> {
+        let before = self.state();
+        if !change(&mut self.directory) {
+            return Ok(None);
+        }
+        if let Err(cause) = self.save().await {
+            self.directory.was_not_stored(before);
+            return Err(cause);
+        }
+        let missing = self.directory.missing().join(", ");
+        match (before, self.state()) {
+            (DataState::Refilling, DataState::Complete) => {
+                tracing::info!(node = %self.node, "every partition was refilled from all its other homes: reads count this node's \"not found\" again")
+            }
+            (_, DataState::Complete) if missing.is_empty() => {
+                tracing::info!(node = %self.node, "every other member has met this store: reads count this node's \"not found\" from now on")
+            }
+            (_, DataState::Complete) => {
+                tracing::warn!(node = %self.node, missing, "a new cluster begins without {missing}: no member has ever heard from there. Start what is missing, or replace it with `gramme cluster replace`. If this cluster has served before, its data is there: start it before anybody writes")
+            }
+            _ => {}
+        }
+        Ok((self.state() != before).then_some(self.state()))
+    }
+
+    async fn save(&self) -> Result<(), EngineError> {
+        let mut batch = Batch::new();
+        batch.set(
+            node_row(KIND_IDENTITY, &[]),
+            encode_identity(self.node, self.store(), self.state(), self.directory.elsewhere()),
+        );
+        self.engine.commit(batch).await
+    }
+}
+
+/// Reads which stores the peers have shown. If the row of a peer cannot be read, this node remembers a random store id
+/// for that peer, which no store has. So the peer counts as one that may have lost data, and is refilled.
+async fn read_peers(engine: &Store) -> Result<BTreeMap<NodeId, KnownStores>, EngineError> {
+    let mut peers = BTreeMap::new();
+    let mut after = None;
+    loop {
+        let prefix = node_row(KIND_PEER, &[]);
+        let page = engine.scan(Scan { prefix, after, rows_max: 256, bytes_max: 1 << 20 }).await?;
+        for (row, bytes) in &page.rows {
+            let Ok(id) = <[u8; 8]>::try_from(&row[3..]) else { continue };
+            let peer = NodeId(u64::from_be_bytes(id));
+            let known = decode_peer(bytes).unwrap_or_else(|why| {
+                tracing::error!(%peer, %why, "this node's record of a member's store is garbled: that member is taken for one that may have lost data, and is refilled");
+                KnownStores { first: StoreId(crate::os::random::word()), other: None }
+            });
+            peers.insert(peer, known);
+        }
+        after = page.rows.last().map(|(row, _)| row.clone());
+        if !page.more {
+            return Ok(peers);
+        }
+    }
+}
+
+fn encode_identity(node: NodeId, store: StoreId, state: DataState, elsewhere: &[StoreId]) -> Vec<u8> {
+    let mut w = Writer::new();
+    w.u8(IDENTITY_VERSION);
+    w.u64(node.0);
+    w.u64(store.0);
+    w.u8(match state {
+        DataState::Unverified => 0,
+        DataState::Complete => 1,
+        DataState::Refilling | DataState::Filling => 2,
+    });
+    w.u8(elsewhere.len() as u8);
+    elsewhere.iter().for_each(|store| w.u64(store.0));
+    close(w)
+}
+
+fn decode_identity(bytes: &[u8]) -> Result<(NodeId, StoreId, DataState, Vec<StoreId>), BadBytes> {
+    let mut r = unseal(bytes, IDENTITY_VERSION)?;
+    let (node, store) = (NodeId(r.u64()?), StoreId(r.u64()?));
+    let state = match r.u8()? {
+        0 => DataState::Unverified,
+        1 => DataState::Complete,
+        2 => DataState::Refilling,
+        _ => return Err(BadBytes::Malformed),
+    };
+    let count = r.u8()?;
+    let elsewhere = (0..count).map(|_| r.u64().map(StoreId)).collect::<Result<_, _>>()?;
+    r.end()?;
+    Ok((node, store, state, elsewhere))
+}
+
+fn encode_peer(known: KnownStores) -> Vec<u8> {
+    let mut w = Writer::new();
+    w.u8(VERSION);
+    w.u64(known.first.0);
+    w.u8(known.other.is_some().into());
+    w.u64(known.other.map_or(0, |store| store.0));
+    close(w)
+}
+
+fn decode_peer(bytes: &[u8]) -> Result<KnownStores, BadBytes> {
+    let mut r = unseal(bytes, VERSION)?;
+    let first = StoreId(r.u64()?);
+    let other = match (r.u8()?, r.u64()?) {
+        (0, _) => None,
+        (1, store) => Some(StoreId(store)),
+        _ => return Err(BadBytes::Malformed),
+    };
+    r.end()?;
+    Ok(KnownStores { first, other })
+}
+
+fn close(mut w: Writer) -> Vec<u8> {
+    seal(&mut w, 0);
+    w.into_vec()
+}
+
+const VERSION: u8 = 1;
+/// Version 1 did not list the other store ids that peers remember of this node.
+const IDENTITY_VERSION: u8 = 2;
+
+#[cfg(test)]
+mod tests;

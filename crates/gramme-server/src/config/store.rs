@@ -1,0 +1,159 @@
+//! The storage engine of this node, as one type, so that the node's code is compiled once for all engines.
+
+use crate::config::settings::{EngineKind, Settings};
+use crate::os::files;
+use bytes::Bytes;
+use futures_util::future::Either;
+use gramme_storage::directory::Kind;
+use gramme_storage::fjall::{FjallEngine, FjallOptions, OpenError};
+use gramme_storage::log::{LogEngine, LogOptions};
+use gramme_storage::memory::MemoryEngine;
+use gramme_storage::{Batch, Engine, EngineError, Page, Scan, Stats};
+use std::future::Future;
+
+/// A handle to this process's store. Clones share the store, on any thread.
+#[derive(Clone)]
+pub(crate) enum Store {
+    /// On disk, in tables.
+    Fjall(FjallEngine),
+    /// On disk, in a log with all keys in memory.
+    Log(LogEngine),
+    Memory(MemoryEngine),
+}
+
+impl Store {
+    /// Opens the store in the data directory, or an empty one in memory. A directory that has a store already opens with
+    /// the engine that wrote it, whatever the settings say. `files_max` is how many files this process may have open,
+    /// and `cache_bytes` the memory for all caches.
+    /// Blocks. Logs what a crash has cut off the journals.
+    pub(crate) fn open(
+        settings: &Settings,
+        files_max: usize,
+        cache_bytes: usize,
+    ) -> Result<Store, OpenError> {
+        let wanted = match settings.engine {
+            EngineKind::Memory => return Ok(Store::Memory(MemoryEngine::new())),
+            EngineKind::Fjall => Kind::Fjall,
+            EngineKind::Log => Kind::Log,
+        };
+        let directory = settings.data_dir.display();
+        let kind = Kind::of(&settings.data_dir).unwrap_or(wanted);
+        if kind != wanted {
+            tracing::warn!(%directory, "the store in this directory was written by the engine {kind}, which goes on; storage.engine counts for new directories");
+        }
+        let reserve_bytes = u64::from(settings.reserve_mb) << 20;
+        if kind == Kind::Log {
+            let engine =
+                LogEngine::open(LogOptions { reserve_bytes, ..LogOptions::new(&settings.data_dir) })?;
+            let losses = engine.losses();
+            if !losses.is_empty() {
+                tracing::error!(%directory, places = losses.join("; "), "damage to the disk has cost records whose keys nobody can tell any more: this node asks the other homes for everything it should have, and until then reads do not count its \"not found\"");
+            }
+            tracing::info!(%directory, "the store is open");
+            return Ok(Store::Log(engine));
+        }
+        let mut options = FjallOptions::new(&settings.data_dir);
+        options.cache_bytes = cache_bytes as u64 / 2;
+        options.reserve_bytes = reserve_bytes;
+        options.open_tables_max = files::for_tables(files_max).min(options.open_tables_max);
+        let engine = FjallEngine::open(options)?;
+        tracing::info!(%directory, journal = ?engine.journal_check(), "the store is open");
+        Ok(Store::Fjall(engine))
+    }
+
+    /// Finishes the work that waits, marks the directory as closed cleanly, and releases it. Blocks.
+    pub(crate) fn close(&self) {
+        match self {
+            Store::Fjall(engine) => engine.close(),
+            Store::Log(engine) => engine.close(),
+            Store::Memory(_) => {}
+        }
+    }
+
+    /// Resolves once a write has failed. After that, this process must not use the store any more.
+    pub(crate) async fn failure(&self) -> String {
+        match self {
+            Store::Fjall(engine) => engine.failure().await,
+            Store::Log(engine) => engine.failure().await,
+            Store::Memory(_) => std::future::pending().await,
+        }
+    }
+
+    /// Returns the durations of the durable syncs since the last call, in nanoseconds.
+    pub(crate) fn take_sync_nanos(&self) -> Vec<u64> {
+        match self {
+            Store::Fjall(engine) => engine.take_sync_nanos(),
+            Store::Log(engine) => engine.take_sync_nanos(),
+            Store::Memory(_) => Vec::new(),
+        }
+    }
+
+    /// Returns how much of the memory for caches is for records; the engine uses the rest itself.
+    pub(crate) fn record_cache_bytes(&self, cache_bytes: usize) -> usize {
+        match self {
+            Store::Fjall(_) => cache_bytes / 2,
+            Store::Log(_) => cache_bytes,
+            // It has all data in memory already.
+            Store::Memory(_) => 0,
+        }
+    }
+
+    /// Returns the name of the engine.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Store::Fjall(_) => "fjall",
+            Store::Log(_) => "log",
+            Store::Memory(_) => "memory",
+        }
+    }
+}
+
+impl Engine for Store {
+    fn get(&self, key: &[u8]) -> impl Future<Output = Result<Option<Bytes>, EngineError>> {
+        match self {
+            Store::Fjall(engine) => Either::Left(engine.get(key)),
+            Store::Log(engine) => Either::Right(Either::Left(engine.get(key))),
+            Store::Memory(engine) => Either::Right(Either::Right(engine.get(key))),
+        }
+    }
+
+    fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        match self {
+            Store::Fjall(engine) => engine.at_hand(key),
+            Store::Log(engine) => engine.at_hand(key),
+            Store::Memory(engine) => engine.at_hand(key),
+        }
+    }
+
+    fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static {
+        match self {
+            Store::Fjall(engine) => Either::Left(engine.commit(batch)),
+            Store::Log(engine) => Either::Right(Either::Left(engine.commit(batch))),
+            Store::Memory(engine) => Either::Right(Either::Right(engine.commit(batch))),
+        }
+    }
+
+    fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>> {
+        match self {
+            Store::Fjall(engine) => Either::Left(engine.scan(scan)),
+            Store::Log(engine) => Either::Right(Either::Left(engine.scan(scan))),
+            Store::Memory(engine) => Either::Right(Either::Right(engine.scan(scan))),
+        }
+    }
+
+    fn is_short_of_room(&self) -> bool {
+        match self {
+            Store::Fjall(engine) => engine.is_short_of_room(),
+            Store::Log(engine) => engine.is_short_of_room(),
+            Store::Memory(engine) => engine.is_short_of_room(),
+        }
+    }
+
+    fn stats(&self) -> Stats {
+        match self {
+            Store::Fjall(engine) => engine.stats(),
+            Store::Log(engine) => engine.stats(),
+            Store::Memory(engine) => engine.stats(),
+        }
+    }
+}

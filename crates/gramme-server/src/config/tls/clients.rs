@@ -1,0 +1,182 @@
+//! TLS for clients at the HTTP door and the Redis door. Secured and plain connections come to the same port, and the
+//! first byte that a client sends tells them apart: neither HTTP nor the Redis protocol can begin with [`HANDSHAKE`].
+//!
+//! The shard that serves a client also does its handshake. So a client that never finishes it holds up nobody, and
+//! costs a place and its time, as a plain client does that stops in the middle of a request.
+
+use super::Tls;
+use crate::config::settings::ClientTls;
+use crate::net::caller::plain_address;
+use crate::net::memory_limit::PATIENCE;
+use futures_util::FutureExt;
+use gramme_wire::hello::OWN_AUTHORITY;
+use rustls::server::{Acceptor, ClientHello};
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+pub(crate) enum Begun {
+    /// The door can serve the client.
+    Stream(ClientStream),
+    /// The client is on another machine and does not use TLS, although it must.
+    Forbidden(TcpStream),
+}
+
+impl Tls {
+    /// Returns what the doors need to take clients with TLS, or `None` if they take plain connections only.
+    pub(crate) fn for_clients(&self, clients: ClientTls) -> Option<Arc<Tls>> {
+        self.is_required.store(clients == ClientTls::Required, Relaxed);
+        (clients != ClientTls::Off).then(|| Arc::new(self.clone()))
+    }
+
+    /// Returns whether clients on other machines must use TLS. This node then uses it too when it asks other nodes
+    /// through their HTTP doors.
+    pub(crate) fn is_required(&self) -> bool {
+        self.is_required.load(Relaxed)
+    }
+
+    /// Waits for the first byte of a client. If it begins a handshake, does the handshake, for which the client has a
+    /// limited time.
+    pub(crate) async fn begin(&self, socket: TcpStream) -> io::Result<Begun> {
+        let mut first = [0];
+        // Reads nothing, so that the door gets everything that the client sends.
+        let sent = socket.peek(&mut first).await?;
+        if sent > 0 && first[0] == HANDSHAKE {
+            // Boxed, so that plain connections do not carry its size.
+            let handshake = Box::pin(self.greet(socket));
+            let secured = timeout(PATIENCE, handshake).await??;
+            return Ok(Begun::Stream(ClientStream::Secured(Box::new(secured))));
+        }
+        let may_be_plain = !self.is_required() || socket.peer_addr()?.ip().to_canonical().is_loopback();
+        Ok(if may_be_plain { Begun::Stream(socket.into()) } else { Begun::Forbidden(socket) })
+    }
+
+    /// Does the handshake with the certificate that the client can check.
+    async fn greet(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let Some(second) = &self.second else { return self.in_use().clients.accept(socket).await };
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+        let hello = begun.client_hello();
+        let is_for_second = hello.server_name().is_some_and(|name| second.in_use().names(name));
+        let credentials =
+            if is_for_second && !wants_own_authority(&hello) { second.in_use() } else { self.in_use() };
+        begun.into_stream(credentials.clients.config().clone()).await
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum ClientStream {
+    Plain(TcpStream),
+    /// Boxed for the same reason as the handshake.
+    Secured(Box<TlsStream<TcpStream>>),
+}
+
+impl ClientStream {
+    fn socket(&self) -> &TcpStream {
+        match self {
+            ClientStream::Plain(socket) => socket,
+            ClientStream::Secured(secured) => secured.get_ref().0,
+        }
+    }
+
+    /// Returns the address of the client.
+    pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
+        self.socket().peer_addr().map(plain_address)
+    }
+
+    /// Returns the address at which the client has reached this node.
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket().local_addr().map(plain_address)
+    }
+
+    /// Whether the client has closed the connection, or at least its sending half.
+    pub(crate) fn has_hung_up(&self) -> bool {
+        let ready = self.socket().ready(Interest::READABLE).now_or_never();
+        ready.is_some_and(|ready| ready.map_or(true, |ready| ready.is_read_closed()))
+    }
+
+    /// Resolves when the connection has failed, as it does when data reaches a socket that the client has closed.
+    pub(crate) async fn reset(&self) {
+        // An error means the same.
+        let _ = self.socket().ready(Interest::ERROR).await;
+    }
+
+    /// Ends a connection properly. A client that uses TLS takes a connection that only breaks off for an attack.
+    pub(crate) async fn end(mut self) {
+        if let ClientStream::Secured(secured) = &mut self {
+            // Ignores an error: the client may have disconnected.
+            let _ = timeout(FAREWELL, secured.shutdown()).await;
+        }
+    }
+}
+
+impl From<TcpStream> for ClientStream {
+    fn from(socket: TcpStream) -> ClientStream {
+        ClientStream::Plain(socket)
+    }
+}
+
+impl AsyncRead for ClientStream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            ClientStream::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
+            ClientStream::Secured(secured) => Pin::new(secured).poll_read(cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for ClientStream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            ClientStream::Plain(socket) => Pin::new(socket).poll_write(cx, buf),
+            ClientStream::Secured(secured) => Pin::new(secured).poll_write(cx, buf),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            ClientStream::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, bufs),
+            ClientStream::Secured(secured) => Pin::new(secured).poll_write_vectored(cx, bufs),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            ClientStream::Plain(socket) => Pin::new(socket).poll_flush(cx),
+            ClientStream::Secured(secured) => Pin::new(secured).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            ClientStream::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
+            ClientStream::Secured(secured) => Pin::new(secured).poll_shutdown(cx),
+        }
+    }
+}
+
+/// Returns whether a node is asking, or a client that trusts only the cluster's own authority.
+fn wants_own_authority(hello: &ClientHello<'_>) -> bool {
+    hello.alpn().is_some_and(|mut offered| offered.any(|name| name == OWN_AUTHORITY))
+}
+
+/// The first byte of a TLS handshake (RFC 8446, 5.1).
+pub(crate) const HANDSHAKE: u8 = 0x16;
+/// How long the end of a secured connection may take.
+const FAREWELL: Duration = Duration::from_secs(1);

@@ -1,0 +1,348 @@
+//! The certificate that a node shows to its peers, the authority that it trusts, and how long the certificate is valid.
+//! All come from three files. A second certificate, for clients alone, is read and judged in the same way, but any
+//! authority may have signed it.
+//!
+//! The node judges its certificate with the verifier that peers use. The verifier checks the time first, then the
+//! purpose, and last who signed the certificate. So the node learns when the certificate ends by asking the verifier
+//! whether it is valid after the year 9999.
+
+use crate::config::settings::{ClientFiles, TlsFiles};
+use crate::text::figures::span;
+use crate::text::time;
+use gramme_core::limits::TLS_FILE_BYTES_MAX;
+use gramme_wire::hello::OWN_AUTHORITY;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+/// Who sees a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Audience {
+    /// Other nodes, and clients.
+    Nodes,
+    Clients,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Files {
+    pub(super) audience: Audience,
+    pub(super) cert: PathBuf,
+    key: PathBuf,
+    ca: PathBuf,
+}
+
+impl Files {
+    /// Returns the files of the certificate that other nodes see.
+    pub(super) fn of_node(files: &TlsFiles) -> Files {
+        let TlsFiles { cert, key, ca, .. } = files.clone();
+        Files { audience: Audience::Nodes, cert, key, ca }
+    }
+
+    /// Returns the files of the certificate for clients alone, if there is one.
+    pub(super) fn of_clients(files: &TlsFiles) -> Option<Files> {
+        let ClientFiles { cert, key } = files.clients.clone()?;
+        Some(Files { audience: Audience::Clients, cert, key, ca: files.ca.clone() })
+    }
+
+    /// Returns the settings that name the certificate and its key.
+    fn settings(&self) -> (&'static str, &'static str) {
+        match self.audience {
+            Audience::Nodes => ("tls.cert", "tls.key"),
+            Audience::Clients => ("tls.clients_cert", "tls.clients_key"),
+        }
+    }
+
+    /// Returns the certificate as sentences name it.
+    fn cert(&self) -> String {
+        format!("{} {}", self.settings().0, self.cert.display())
+    }
+
+    fn key(&self) -> String {
+        format!("{} {}", self.settings().1, self.key.display())
+    }
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Contents {
+    cert: Vec<u8>,
+    key: Vec<u8>,
+    ca: Vec<u8>,
+}
+
+/// The credentials of this node, ready for use.
+pub(super) struct Credentials {
+    pub(super) connector: TlsConnector,
+    pub(super) acceptor: TlsAcceptor,
+    /// Accepts clients, which need no certificate.
+    pub(super) clients: TlsAcceptor,
+    pub(super) contents: Contents,
+    /// The certificate is valid from `from` until `until`, both in seconds since 1970.
+    from: u64,
+    pub(super) until: u64,
+    chain: Vec<CertificateDer<'static>>,
+    peers: Arc<dyn ClientCertVerifier>,
+    files: Files,
+}
+
+/// A fault of a certificate, now or soon, and what an operator should do.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Concern {
+    pub(super) weight: u8,
+    pub(super) what: String,
+    pub(super) remedy: &'static str,
+}
+
+impl Concern {
+    /// Makes the concern that the files have changed and cannot be used, while the certificate in use lasts until this
+    /// time.
+    pub(super) fn unusable(why: &str, until: u64) -> Concern {
+        let until = time::iso(until.saturating_mul(1000));
+        Concern {
+            weight: 2,
+            what: format!(
+                "the TLS files have changed and cannot be used: {why}. It goes on with the certificate that it had, which ends at {until}"
+            ),
+            remedy: "put files in their place that fit together; they are read without a restart",
+        }
+    }
+
+    /// Returns whether peers refuse the certificate already.
+    pub(super) fn is_over(&self) -> bool {
+        self.weight == REFUSED
+    }
+}
+
+impl fmt::Display for Concern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.what, self.remedy)
+    }
+}
+
+impl Contents {
+    /// Reads all three files. The error is a sentence about the file that cannot be read.
+    pub(super) fn read(files: &Files) -> Result<Contents, String> {
+        let (cert, key) = files.settings();
+        Ok(Contents {
+            cert: read(cert, &files.cert)?,
+            key: read(key, &files.key)?,
+            ca: read("tls.ca", &files.ca)?,
+        })
+    }
+}
+
+impl Credentials {
+    /// Makes credentials of the contents of the files. The error is a sentence about the file that is wrong.
+    pub(super) fn new(files: &Files, contents: Contents) -> Result<Credentials, String> {
+        let chain = certificates(files.settings().0, &files.cert, &contents.cert)?;
+        let key = PrivateKeyDer::from_pem_slice(&contents.key)
+            .map_err(|e| format!("{} holds no private key: {e}", files.key()))?;
+        let mut roots = RootCertStore::empty();
+        for root in certificates("tls.ca", &files.ca, &contents.ca)? {
+            roots.add(root).map_err(|e| format!("tls.ca {} is no authority: {e}", files.ca.display()))?;
+        }
+        let roots = Arc::new(roots);
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let unfit_ca = |e| format!("tls.ca {} cannot be used: {e}", files.ca.display());
+        let peers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+            .build()
+            .map_err(unfit_ca)?;
+        let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
+            .build()
+            .map_err(unfit_ca)?;
+        let unfit = |e: Error| format!("{} and {} do not fit: {e}", files.cert(), files.key());
+        let server =
+            || ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+        let clients = server()
+            .map_err(unfit)?
+            .with_no_client_auth()
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(unfit)?;
+        let server = server()
+            .map_err(unfit)?
+            .with_client_cert_verifier(peers.clone())
+            .with_single_cert(chain.clone(), key.clone_key())
+            .map_err(unfit)?;
+        let mut client = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(unfit)?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain.clone(), key)
+            .map_err(unfit)?;
+        client.alpn_protocols = vec![OWN_AUTHORITY.to_vec()];
+        let (from, until) =
+            (chain.iter().map(|one| begin(&*peers, one)), chain.iter().map(|one| end(&*peers, one)));
+        let (from, until) = (from.max().unwrap_or_default(), until.min().unwrap_or_default());
+        check_purpose(files, &chain[0], &*peers, &*servers)?;
+        Ok(Credentials {
+            connector: Arc::new(client).into(),
+            acceptor: Arc::new(server).into(),
+            clients: Arc::new(clients).into(),
+            contents,
+            from,
+            until,
+            chain,
+            peers,
+            files: files.clone(),
+        })
+    }
+
+    /// Returns why peers that trust the same authority refuse the certificate at this time, or `None` if they accept
+    /// it. Of a certificate for clients alone only the time is known: each client has authorities of its own.
+    pub(super) fn fault(&self, now: u64) -> Option<String> {
+        let cert = self.files.cert();
+        if now > self.until {
+            return Some(format!("{cert} ended at {}", time::iso(self.until * 1000)));
+        }
+        if now < self.from {
+            return Some(format!("{cert} is valid from {} on, and not yet", time::iso(self.from * 1000)));
+        }
+        if self.files.audience == Audience::Clients {
+            return None;
+        }
+        let fault = self.peers.verify_client_cert(&self.chain[0], &self.chain[1..], at(now)).err()?;
+        Some(match fault {
+            Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+                format!("{cert} was not signed by the authority in tls.ca {}", self.files.ca.display())
+            }
+            other => format!("{cert} is not accepted by the authority in tls.ca: {other}"),
+        })
+    }
+
+    /// Returns whether this is the certificate, in DER.
+    #[cfg(test)]
+    pub(super) fn is(&self, cert: &[u8]) -> bool {
+        *self.chain[0] == *cert
+    }
+
+    pub(super) fn names(&self, host: &str) -> bool {
+        let (Ok(cert), Ok(host)) = (ParsedCertificate::try_from(&self.chain[0]), ServerName::try_from(host))
+        else {
+            return false;
+        };
+        verify_server_name(&cert, &host).is_ok()
+    }
+
+    /// Returns for how long the certificate is valid from its beginning to its end, in seconds.
+    pub(super) fn life(&self) -> u64 {
+        self.until.saturating_sub(self.from)
+    }
+
+    /// Returns what an operator should know of the certificate at this time.
+    pub(super) fn concern(&self, now: u64) -> Option<Concern> {
+        if let Some(what) = self.fault(now) {
+            let remedy = match self.files.audience {
+                Audience::Nodes => {
+                    "peers refuse new connections of this node; put a valid certificate in its place (it is read without a restart), and look at this machine's clock"
+                }
+                Audience::Clients => {
+                    "clients that ask for a name in it do not connect; put a valid certificate in its place (it is read without a restart), and look at this machine's clock"
+                }
+            };
+            return Some(Concern { weight: REFUSED, what, remedy });
+        }
+        let (life, left) = (self.life(), self.until.saturating_sub(now));
+        let weight = if left < VERY_SOON.min(life / 20) {
+            2
+        } else if left < SOON.min(life / 5) {
+            1
+        } else {
+            return None;
+        };
+        let (cert, until) = (self.files.cert(), time::iso(self.until * 1000));
+        let what = format!("{cert} ends in {}, at {until}", span(left));
+        Some(Concern { weight, what, remedy: "renew it; the new file is read without a restart" })
+    }
+}
+
+/// Checks that a certificate may be used both as a client's and as a server's: a node is a server to some of its peers
+/// and a client to others, always with the same certificate. One for clients alone is only a server's.
+fn check_purpose(
+    files: &Files,
+    cert: &CertificateDer<'static>,
+    peers: &dyn ClientCertVerifier,
+    servers: &dyn ServerCertVerifier,
+) -> Result<(), String> {
+    let valid = at(begin(peers, cert));
+    let as_client = peers.verify_client_cert(cert, &[], valid).err();
+    // Only the purpose matters here. The node that opens a connection checks the name.
+    let name = ServerName::try_from("localhost").map_err(|e| e.to_string())?;
+    let as_server = servers.verify_server_cert(cert, &[], &name, &[], valid).err();
+    let is_refused = |refused: Option<Error>| {
+        use CertificateError::{InvalidPurpose, InvalidPurposeContext};
+        matches!(refused, Some(Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. })))
+    };
+    let cert = files.cert();
+    match (files.audience, is_refused(as_client), is_refused(as_server)) {
+        (Audience::Nodes, true, _) => Err(format!(
+            "{cert} cannot be used between nodes: its extended key usage lacks clientAuth, and a node is also a client of its peers. Have it issued with both serverAuth and clientAuth, or without extended key usage. A certificate of a public authority belongs into tls.clients_cert"
+        )),
+        (Audience::Nodes, _, true) => Err(format!(
+            "{cert} cannot be used between nodes: its extended key usage lacks serverAuth, and a node is also a server of its peers. Have it issued with both serverAuth and clientAuth, or without extended key usage"
+        )),
+        (Audience::Clients, _, true) => Err(format!(
+            "{cert} cannot be shown to clients: its extended key usage lacks serverAuth. Have it issued for a server"
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn begin(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
+    match peers.verify_client_cert(cert, &[], at(0)) {
+        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => {
+            not_before.as_secs()
+        }
+        _ => 0,
+    }
+}
+
+fn end(peers: &dyn ClientCertVerifier, cert: &CertificateDer<'_>) -> u64 {
+    match peers.verify_client_cert(cert, &[], at(END_OF_TIME)) {
+        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            not_after.as_secs()
+        }
+        _ => END_OF_TIME,
+    }
+}
+
+fn at(seconds: u64) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_secs(seconds))
+}
+
+fn read(key: &str, path: &Path) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(TLS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    match read {
+        Err(e) => Err(format!("{key} {} cannot be read: {e}", path.display())),
+        Ok(read) if read as u64 > TLS_FILE_BYTES_MAX => {
+            Err(format!("{key} {} is longer than any PEM file of this kind", path.display()))
+        }
+        Ok(_) => Ok(bytes),
+    }
+}
+
+fn certificates(key: &str, path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
+    let found = found.map_err(|e| format!("{key} {} holds no certificates: {e}", path.display()))?;
+    if found.is_empty() { Err(format!("{key} {} holds no certificates", path.display())) } else { Ok(found) }
+}
+
+/// The first second after the year 9999. No certificate is valid then.
+const END_OF_TIME: u64 = 253_402_300_799 + 1;
+const DAY: u64 = 24 * 60 * 60;
+/// The log warns this many seconds before a certificate ends, or later if the certificate lives for a short time only.
+const SOON: u64 = 14 * DAY;
+/// The log warns again this many seconds before the end.
+const VERY_SOON: u64 = 2 * DAY;
+/// The weight of a certificate that peers refuse.
+const REFUSED: u8 = 3;

@@ -1,0 +1,309 @@
+use super::*;
+use crate::config::settings::ClientFiles;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+use std::path::Path;
+
+const DAY: u64 = 24 * 60 * 60;
+/// The first of January 2030, on which the certificates of these tests begin.
+const BEGIN: u64 = 1_893_456_000;
+
+type Authority = CertifiedIssuer<'static, KeyPair>;
+
+fn authority() -> Authority {
+    let mut params = CertificateParams::new(Vec::new()).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+}
+
+/// A directory with a node's files.
+struct Node {
+    directory: tempfile::TempDir,
+    authority: Authority,
+}
+
+impl Node {
+    /// Makes a node whose certificate lives for so many days.
+    fn new(days: u64) -> Node {
+        let node = Node { directory: tempfile::tempdir().unwrap(), authority: authority() };
+        node.write("ca.pem", &node.authority.pem());
+        node.renew(days, &[]);
+        node
+    }
+
+    fn path(&self, name: &str) -> std::path::PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.path(name), text).unwrap();
+    }
+
+    fn issue(&self, days: u64, purposes: &[ExtendedKeyUsagePurpose]) -> [String; 2] {
+        self.issue_for("127.0.0.1", days, purposes)
+    }
+
+    fn issue_for(&self, host: &str, days: u64, purposes: &[ExtendedKeyUsagePurpose]) -> [String; 2] {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(2030, 1, 1);
+        params.not_after = params.not_before + Duration::from_secs(days * DAY);
+        params.extended_key_usages = purposes.to_vec();
+        [params.signed_by(&key, &self.authority).unwrap().pem(), key.serialize_pem()]
+    }
+
+    /// Replaces certificate and key.
+    fn renew(&self, days: u64, purposes: &[ExtendedKeyUsagePurpose]) {
+        let [cert, key] = self.issue(days, purposes);
+        self.write("node.pem", &cert);
+        self.write("node.key", &key);
+    }
+
+    fn files(&self) -> TlsFiles {
+        TlsFiles {
+            cert: self.path("node.pem"),
+            key: self.path("node.key"),
+            ca: self.path("ca.pem"),
+            clients: None,
+        }
+    }
+
+    fn load(&self) -> Result<Tls, String> {
+        Tls::load(&self.files())
+    }
+}
+
+fn said(news: &[News]) -> Vec<String> {
+    news.iter()
+        .map(|news| match news {
+            News::Renewed(until) => format!("renewed for {} d", (until - BEGIN) / DAY),
+            News::Unusable(why) => format!("unusable: {why}"),
+            News::Concern(concern) => concern.to_string(),
+        })
+        .collect()
+}
+
+#[test]
+fn renewed_files_are_taken_over_once_they_fit_together() {
+    let node = Node::new(90);
+    let (tls, mut watch, now) = (node.load().unwrap(), Watch::default(), BEGIN + DAY);
+    let mut look = || said(&tls.look(&mut watch, now));
+    assert_eq!(look(), [""; 0]);
+
+    let [cert, key] = node.issue(180, &[]);
+    node.write("node.pem", &cert);
+    assert_eq!(look(), [""; 0], "the key may be about to come");
+    assert_eq!(tls.concern(now), None);
+    let told = look();
+    assert!(told[0].contains("do not fit") && told.len() == 1, "{told:?}");
+    assert_eq!(look(), [""; 0], "once is enough");
+    assert!(
+        tls.concern(now).unwrap().what.contains("do not fit"),
+        "the status says so as long as it is true"
+    );
+    assert_eq!(tls.in_use().until, BEGIN + 90 * DAY);
+
+    node.write("node.key", &key);
+    assert_eq!(look(), ["renewed for 180 d"]);
+    assert_eq!(tls.concern(now), None);
+    assert_eq!(look(), [""; 0]);
+}
+
+#[test]
+fn files_that_peers_would_refuse_are_not_taken_over() {
+    let node = Node::new(90);
+    let (tls, mut watch, now) = (node.load().unwrap(), Watch::default(), BEGIN + 30 * DAY);
+    let mut look = || said(&tls.look(&mut watch, now)).concat();
+    let sound = ["node.pem", "node.key"].map(|name| std::fs::read_to_string(node.path(name)).unwrap());
+
+    node.renew(20, &[]);
+    assert!((look() + &look()).contains("ended at 2030-01-21"));
+    node.renew(90, &[ExtendedKeyUsagePurpose::ServerAuth]);
+    assert!((look() + &look()).contains("lacks clientAuth"));
+    node.write("ca.pem", &authority().pem());
+    node.renew(90, &[]);
+    assert!((look() + &look()).contains("was not signed by the authority"));
+    std::fs::remove_file(node.path("node.key")).unwrap();
+    assert!((look() + &look()).contains("cannot be read"));
+
+    node.write("ca.pem", &node.authority.pem());
+    node.write("node.pem", &sound[0]);
+    node.write("node.key", &sound[1]);
+    assert_eq!(look() + &look(), "", "all is as it was");
+}
+
+#[cfg(unix)]
+#[test]
+fn links_that_are_moved_to_other_files_are_followed() {
+    let node = Node::new(90);
+    let links = |link: &Path| TlsFiles {
+        cert: link.join("node.pem"),
+        key: link.join("node.key"),
+        ca: link.join("ca.pem"),
+        clients: None,
+    };
+    let link = node.path("data");
+    std::os::unix::fs::symlink(node.directory.path(), &link).unwrap();
+    let (tls, mut watch) = (Tls::load(&links(&link)).unwrap(), Watch::default());
+    let next = Node::new(100);
+    std::os::unix::fs::symlink(next.directory.path(), node.path("data.new")).unwrap();
+    std::fs::rename(node.path("data.new"), &link).unwrap();
+    assert_eq!(said(&tls.look(&mut watch, BEGIN)), ["renewed for 100 d"]);
+}
+
+#[test]
+fn a_certificate_for_one_side_only_is_refused_with_what_to_do() {
+    use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    let node = Node::new(90);
+    for (purposes, lacks) in [(vec![ServerAuth], "lacks clientAuth"), (vec![ClientAuth], "lacks serverAuth")]
+    {
+        node.renew(90, &purposes);
+        let refused = node.load().err().unwrap();
+        assert!(refused.contains(lacks) && refused.contains("node.pem"), "{refused}");
+        assert!(refused.contains("both serverAuth and clientAuth"), "{refused}");
+    }
+    for purposes in [vec![ServerAuth, ClientAuth], vec![]] {
+        node.renew(90, &purposes);
+        assert!(node.load().is_ok());
+    }
+}
+
+#[test]
+fn the_end_of_a_certificate_is_told_before_and_when_it_has_come() {
+    for (days, quiet, soon, very_soon) in [(365.0, 350.0, 351.5, 363.5), (1.0, 0.75, 0.85, 0.96)] {
+        let node = Node::new(days as u64);
+        let (tls, mut watch) = (node.load().unwrap(), Watch::default());
+        let mut at = |day: f64| said(&tls.look(&mut watch, BEGIN + (day * DAY as f64) as u64));
+        assert_eq!(at(quiet), [""; 0]);
+        assert!(at(soon)[0].contains("node.pem ends in "), "{days}");
+        assert_eq!(at(soon), [""; 0], "once is enough");
+        assert!(at(very_soon)[0].contains("renew it"), "{days}");
+        assert!(at(days + 1.0)[0].contains("node.pem ended at 203"), "{days}");
+        assert_eq!(at(days + 2.0), [""; 0]);
+    }
+}
+
+#[test]
+fn a_certificate_is_not_valid_yet_where_the_clock_is_behind() {
+    let tls = Node::new(90).load().unwrap();
+    assert!(tls.in_use().fault(BEGIN - 1).unwrap().contains("is valid from 2030-01-01T00:00:00"));
+}
+
+/// A connection whose client has sent this, and nothing else yet.
+async fn begun_with(bytes: &[u8]) -> (TcpStream, TcpStream) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    tokio::io::AsyncWriteExt::write_all(&mut client, bytes).await.unwrap();
+    (client, listener.accept().await.unwrap().0)
+}
+
+/// The clock is paused: it jumps to the next time limit whenever everybody waits.
+#[tokio::test(start_paused = true)]
+async fn a_handshake_that_never_ends_is_given_up() {
+    let tls = Node::new(90).load().unwrap();
+    let (_client, socket) = begun_with(&[HANDSHAKE]).await;
+    let begun = tokio::time::Instant::now();
+    assert_eq!(tls.begin(socket).await.err().unwrap().kind(), io::ErrorKind::TimedOut);
+    assert!(begun.elapsed() >= crate::net::memory_limit::PATIENCE);
+}
+
+#[tokio::test]
+async fn plain_connections_go_on_from_this_machine_where_tls_is_required() {
+    use crate::config::settings::ClientTls::{Off, Optional, Required};
+    let tls = Node::new(90).load().unwrap();
+    assert!(tls.for_clients(Off).is_none());
+    for clients in [Optional, Required] {
+        let tls = tls.for_clients(clients).unwrap();
+        assert_eq!(tls.is_required(), clients == Required);
+        let (_client, socket) = begun_with(b"GET").await;
+        assert!(matches!(tls.begin(socket).await, Ok(Begun::Stream(ClientStream::Plain(_)))));
+    }
+}
+
+/// Returns the end of the certificate that a node shows a client, which asks for this host and offers these protocols.
+async fn shown(tls: &Tls, host: &str, offers: &[&[u8]]) -> Option<u64> {
+    use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+    /// Takes any certificate, and remembers it.
+    #[derive(Debug)]
+    struct Any(Mutex<Vec<u8>>);
+    impl ServerCertVerifier for Any {
+        fn verify_server_cert(
+            &self,
+            cert: &rustls::pki_types::CertificateDer<'_>,
+            _: &[rustls::pki_types::CertificateDer<'_>],
+            _: &ServerName<'_>,
+            _: &[u8],
+            _: rustls::pki_types::UnixTime,
+        ) -> Result<ServerCertVerified, rustls::Error> {
+            *self.0.lock().unwrap() = cert.to_vec();
+            Ok(ServerCertVerified::assertion())
+        }
+        fn verify_tls12_signature(
+            &self,
+            _: &[u8],
+            _: &rustls::pki_types::CertificateDer<'_>,
+            _: &rustls::DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            Ok(HandshakeSignatureValid::assertion())
+        }
+        fn verify_tls13_signature(
+            &self,
+            _: &[u8],
+            _: &rustls::pki_types::CertificateDer<'_>,
+            _: &rustls::DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            Ok(HandshakeSignatureValid::assertion())
+        }
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            vec![rustls::SignatureScheme::ECDSA_NISTP256_SHA256]
+        }
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let seen = Arc::new(Any(Mutex::default()));
+    let mut config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .dangerous()
+        .with_custom_certificate_verifier(seen.clone())
+        .with_no_client_auth();
+    config.alpn_protocols = offers.iter().map(|name| name.to_vec()).collect();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let served = listener.accept().await.unwrap().0;
+    let name = ServerName::try_from(host.to_owned()).unwrap();
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    let (connected, begun) = tokio::join!(connector.connect(name, client), tls.begin(served));
+    connected.unwrap();
+    begun.ok().unwrap();
+    let cert = seen.0.lock().unwrap().clone();
+    tls.all().map(Tls::in_use).find(|credentials| credentials.is(&cert)).map(|credentials| credentials.until)
+}
+
+#[tokio::test]
+async fn clients_see_the_public_certificate_for_its_names_and_nodes_never() {
+    let node = Node::new(90);
+    let public = Node { directory: tempfile::tempdir().unwrap(), authority: authority() };
+    let write = |days| {
+        let [cert, key] = public.issue_for("db.example", days, &[ExtendedKeyUsagePurpose::ServerAuth]);
+        public.write("fullchain.pem", &cert);
+        public.write("privkey.pem", &key);
+    };
+    write(30);
+    let clients = ClientFiles { cert: public.path("fullchain.pem"), key: public.path("privkey.pem") };
+    let tls = Tls::load(&TlsFiles { clients: Some(clients), ..node.files() }).unwrap();
+    let (own, other) = (Some(BEGIN + 90 * DAY), Some(BEGIN + 30 * DAY));
+    assert_eq!(shown(&tls, "db.example", &[]).await, other);
+    assert_eq!(shown(&tls, "db.example", &[b"http/1.1"]).await, other);
+    assert_eq!(shown(&tls, "n1.example", &[]).await, own, "it is not for this name");
+    assert_eq!(shown(&tls, "127.0.0.1", &[]).await, own);
+    assert_eq!(shown(&tls, "db.example", &[gramme_wire::hello::OWN_AUTHORITY]).await, own);
+
+    write(60);
+    let second = tls.second.clone().unwrap();
+    assert_eq!(said(&second.look(&mut Watch::default(), BEGIN + DAY)), ["renewed for 60 d"]);
+    assert_eq!(shown(&tls, "db.example", &[]).await, Some(BEGIN + 60 * DAY), "without a restart");
+    let ended = second.concern(BEGIN + 61 * DAY).unwrap().to_string();
+    assert!(
+        ended.contains("tls.clients_cert") && ended.contains("clients that ask for a name in it"),
+        "{ended}"
+    );
+}

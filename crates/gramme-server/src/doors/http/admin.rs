@@ -1,0 +1,18 @@
+//! The admin API: cluster, ring, buckets, users, backups and the dashboard.
+
+pub(crate) mod buckets;
+pub(crate) mod busy;
+pub(crate) mod changes;
+pub(crate) mod cluster;
+pub(crate) mod load;
+pub(crate) mod names;
+pub(crate) mod overview;
+pub(crate) mod plan;
+pub(crate) mod records;
+pub(crate) mod repair;
+pub(crate) mod restore;
+pub(crate) mod ring;
+pub(crate) mod transfers;
+pub(crate) mod ui;
+pub(crate) mod upgrade;
+pub(crate) mod users;

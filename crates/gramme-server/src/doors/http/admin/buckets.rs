@@ -1,0 +1,211 @@
+//! Answers `/v1/buckets`: the settings of buckets, their names, and their removal.
+
+use crate::doors::http::failed;
+use crate::doors::http::input;
+use crate::doors::http::problem::{Problem, level, level_problem, unknown};
+use crate::keys::{Cursor, buckets};
+use crate::service::Service;
+use axum::Json;
+use axum::extract::{Path, Request, State};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use gramme_core::Layout;
+use gramme_core::bucket::{BucketSettings, Level, Mode};
+use gramme_core::limits::REQUEST_MS;
+use gramme_node::request;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+
+/// Answers `GET /v1/buckets/{bucket}` with the settings that apply to the bucket.
+pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+    let bucket = input::bucket_of(&parts.uri, PREFIX)?;
+    input::query(&parts.uri, &[])?;
+    Ok(Json(to_json(&bucket, &ask(&service, request::Request::Bucket(bucket.clone())).await?)))
+}
+
+/// Answers `GET /v1/buckets` with the buckets that have settings of their own.
+pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    match service.ask(REQUEST_MS, request::Request::Buckets).await {
+        request::Response::Buckets(all) => {
+            let buckets: Vec<Value> = all.iter().map(|(name, settings)| to_json(name, settings)).collect();
+            Ok(Json(json!({ "buckets": buckets })))
+        }
+        other => Err(failed(other)),
+    }
+}
+
+/// Answers `GET /v1/kv` with the names of all buckets.
+pub(crate) async fn names(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    let buckets = buckets::buckets(&service).await?;
+    Ok(Json(json!({ "buckets": buckets })))
+}
+
+/// Answers `POST /v1/buckets/{bucket}/remove`: deletes a bucket's keys and settings, a limited number of keys in each
+/// call.
+///
+/// The method is not `DELETE`, because a client may by mistake write a key such as `../../buckets/carts` into a path
+/// without encoding the key. If the client deleted that key, it would delete the bucket.
+pub(crate) async fn remove(
+    State(service): State<Arc<Service>>,
+    Path(bucket): Path<String>,
+    parts: Parts,
+) -> Result<Json<Value>, Problem> {
+    gramme_core::id::check_bucket(&bucket)?;
+    let given = input::query(&parts.uri, &["after"])?.pop();
+    let from = given.map_or(b"0".to_vec(), |(_, text)| text);
+    let from = Cursor::read(&from, service.partitions())
+        .ok_or_else(|| Problem::bad_request("after is no place in this bucket: send back what next said"))?;
+    let removed = buckets::remove(&service, &bucket, from).await?;
+    Ok(Json(json!({ "deleted": removed.keys, "next": removed.next.map(|next| next.text()) })))
+}
+
+/// Answers `PUT /v1/buckets/{bucket}`: changes the options that the body names, and returns all options.
+pub(crate) async fn put(
+    State(service): State<Arc<Service>>,
+    request: Request,
+) -> Result<Json<Value>, Problem> {
+    let (parts, body) = request.into_parts();
+    let bucket = input::bucket_of(&parts.uri, PREFIX)?;
+    input::query(&parts.uri, &[])?;
+    let wanted = input::object(body, "{\"r\": \"one\", \"mode\": \"lww\"}").await?;
+    let before = ask(&service, request::Request::Bucket(bucket.clone())).await?;
+    let settings = changed(before, &bucket, &wanted, &service.layout())?;
+    let settings = ask(&service, request::Request::SetBucket(bucket.clone(), settings)).await?;
+    Ok(Json(to_json(&bucket, &settings)))
+}
+
+/// Returns the settings with the options in `wanted` changed.
+fn changed(
+    mut settings: BucketSettings,
+    bucket: &str,
+    wanted: &Map<String, Value>,
+    layout: &Layout,
+) -> Result<BucketSettings, Problem> {
+    for (option, value) in wanted {
+        set(layout, &mut settings, bucket, option, value)?;
+    }
+    settings.check(layout.n()).map_err(Problem::bad_request)?;
+    Ok(settings)
+}
+
+fn set(
+    layout: &Layout,
+    settings: &mut BucketSettings,
+    bucket: &str,
+    option: &str,
+    value: &Value,
+) -> Result<(), Problem> {
+    let whole = |what: &str| {
+        value
+            .as_u64()
+            .ok_or_else(|| Problem::bad_request(format!("{option} is {value}: use a whole number of {what}")))
+    };
+    match option {
+        "r" => settings.r = level_of(layout, option, value)?,
+        "w" => settings.w = level_of(layout, option, value)?,
+        "mode" => {
+            let mode = value.as_str().and_then(Mode::parse);
+            settings.mode = mode.ok_or_else(|| {
+                Problem::bad_request(format!("mode is {value}: use \"siblings\" or \"lww\""))
+            })?;
+        }
+        "require_context" => {
+            settings.require_context = value.as_bool().ok_or_else(|| {
+                Problem::bad_request(format!("require_context is {value}: use true or false"))
+            })?;
+        }
+        "buffered" => {
+            settings.buffered = value
+                .as_bool()
+                .ok_or_else(|| Problem::bad_request(format!("buffered is {value}: use true or false")))?;
+        }
+        "ttl" => {
+            let ms = whole("seconds, or 0 for ever")?.checked_mul(1000);
+            settings.ttl_ms =
+                ms.ok_or_else(|| Problem::bad_request(format!("ttl is {value}: that is beyond time")))?;
+        }
+        "value_bytes_max" => settings.value_bytes_max = whole("bytes")?,
+        "siblings_max" => settings.siblings_max = whole("siblings")?,
+        "bucket" if value.as_str() == Some(bucket) => {}
+        "n" => {
+            return Err(Problem::refused(
+                StatusCode::BAD_REQUEST,
+                "n_is_per_cluster",
+                format!(
+                    "n is one number for the whole cluster, here {}, because all keys of a partition share its homes and what those have seen: it is set with `gramme cluster init --n`",
+                    layout.n()
+                ),
+            ));
+        }
+        other => return Err(unknown("bucket option", other, &OPTIONS)),
+    }
+    Ok(())
+}
+
+fn level_of(layout: &Layout, option: &str, value: &Value) -> Result<Level, Problem> {
+    match value {
+        Value::String(text) => level(option, text, layout),
+        Value::Number(number) => level(option, &number.to_string(), layout),
+        other => Err(level_problem(option, &other.to_string())),
+    }
+}
+
+async fn ask(service: &Service, request: request::Request) -> Result<BucketSettings, Problem> {
+    match service.ask(REQUEST_MS, request).await {
+        request::Response::Bucket(settings) => Ok(settings),
+        other => Err(failed(other)),
+    }
+}
+
+fn to_json(bucket: &str, settings: &BucketSettings) -> Value {
+    let level = |level: Level| match level {
+        Level::Count(count) => Value::from(count),
+        word => Value::from(word.to_string()),
+    };
+    json!({
+        "bucket": bucket,
+        "r": level(settings.r),
+        "w": level(settings.w),
+        "mode": settings.mode.as_str(),
+        "require_context": settings.require_context,
+        "buffered": settings.buffered,
+        "ttl": settings.ttl_ms / 1000,
+        "value_bytes_max": settings.value_bytes_max,
+        "siblings_max": settings.siblings_max,
+    })
+}
+
+pub(crate) const PREFIX: &str = "/v1/buckets/";
+const OPTIONS: [&str; 8] =
+    ["r", "w", "mode", "require_context", "buffered", "ttl", "value_bytes_max", "siblings_max"];
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
+mod tests {
+    use super::*;
+    use crate::config::cluster_file::ClusterFile;
+    use crate::damaged::samples;
+
+    #[test]
+    fn damaged_settings_are_refused_or_mean_what_is_shown() {
+        let file = include_bytes!("../../../../tests/golden/cluster-1.gramme");
+        let layout = ClusterFile::decode(file).unwrap().layout;
+        let valid = [
+            r#"{"r": "one", "w": 2, "mode": "lww", "ttl": 3600, "buffered": true}"#,
+            r#"{"bucket": "b", "require_context": false, "value_bytes_max": 1024, "siblings_max": 8}"#,
+        ];
+        let words: [&[u8]; 7] = [b"null", b"\"", b"-1", b"0", b"18446744073709551615", b"1e400", b"\"all\""];
+        samples(&valid.map(|body| body.as_bytes().to_vec()), &words).damage(|input| {
+            let Ok(Value::Object(wanted)) = serde_json::from_slice(input) else { return false };
+            let Ok(settings) = changed(BucketSettings::default_of("b"), "b", &wanted, &layout) else {
+                return false;
+            };
+            let shown = to_json("b", &settings);
+            let again = changed(BucketSettings::default_of("b"), "b", shown.as_object().unwrap(), &layout);
+            assert_eq!(again.unwrap(), settings);
+            true
+        });
+    }
+}

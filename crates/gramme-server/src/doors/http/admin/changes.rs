@@ -1,0 +1,112 @@
+//! Answers the requests about ring changes: the progress of a change (`/v1/cluster/layout`), the history, the staged
+//! changes, and the orders to commit or abort. [`plan`](super::plan) answers what a commit would do.
+//!
+//! If the node declines an order, the answer is a 409 with the reason, and nothing has changed.
+
+mod from_json;
+mod to_json;
+
+use super::names::Names;
+use crate::doors::http::failed;
+use crate::doors::http::input;
+use crate::doors::http::problem::Problem;
+use crate::service::Service;
+use axum::Json;
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use gramme_core::limits::REQUEST_MS;
+use gramme_node::request::{self, Response, RingStatus};
+use serde_json::Value;
+use std::sync::Arc;
+
+pub(crate) use to_json::{decree_json, settled_json};
+
+/// Answers `GET /v1/cluster/layout` with the ring as this node knows it.
+pub(crate) async fn layout(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    ring_json(&service, request::Request::Ring).await
+}
+
+/// Returns the ring in the form of `/v1/cluster/layout`, and the history in the form of `/v1/cluster/history`.
+pub(super) async fn with_history(service: &Service) -> Result<(Value, Value), Problem> {
+    let status = ring(service, request::Request::Ring).await?;
+    let names = Names::of(service).await?;
+    Ok((to_json::ring_json(service.node(), &service.name, &status, names), to_json::history_json(&status)))
+}
+
+/// Answers `GET /v1/cluster/history` with all layouts, oldest first.
+pub(crate) async fn history(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    Ok(Json(to_json::history_json(&ring(&service, request::Request::Ring).await?)))
+}
+
+/// Answers `POST /v1/cluster/staged`: stages a change, and returns the same as `/v1/cluster/layout`.
+pub(crate) async fn stage(
+    State(service): State<Arc<Service>>,
+    request: Request,
+) -> Result<Json<Value>, Problem> {
+    let (parts, body) = request.into_parts();
+    input::query(&parts.uri, &[])?;
+    let wanted = from_json::change(input::object(body, from_json::CHANGE_EXAMPLE).await?)?;
+    ring_json(&service, request::Request::Stage(wanted)).await
+}
+
+/// Answers `DELETE /v1/cluster/staged`: discards all staged changes, and returns the same as `/v1/cluster/layout`.
+pub(crate) async fn unstage(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    ring_json(&service, request::Request::Unstage).await
+}
+
+/// Answers `POST /v1/cluster/commit`: commits the plan that has this hash, and returns its layouts.
+pub(crate) async fn commit(
+    State(service): State<Arc<Service>>,
+    request: Request,
+) -> Result<Json<Value>, Problem> {
+    let (parts, body) = request.into_parts();
+    input::query(&parts.uri, &[])?;
+    let wanted = from_json::commit(input::object(body, from_json::COMMIT_EXAMPLE).await?)?;
+    match service.ask(COMMIT_MS, wanted).await {
+        Response::Committed(committed) => Ok(Json(to_json::committed_json(&committed))),
+        other => Err(failed(other)),
+    }
+}
+
+/// Answers `POST /v1/cluster/abort`: commits a return to the layout that nodes read by, and returns the same as
+/// `/v1/cluster/layout`.
+pub(crate) async fn abort(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    ring_json(&service, request::Request::Abort).await
+}
+
+async fn ring_json(service: &Service, request: request::Request) -> Result<Json<Value>, Problem> {
+    let status = ring(service, request).await?;
+    let names = Names::of(service).await?;
+    Ok(Json(to_json::ring_json(service.node(), &service.name, &status, names)))
+}
+
+async fn ring(service: &Service, request: request::Request) -> Result<RingStatus, Problem> {
+    // A removed node that is declared lost is given up at once, by a vote.
+    let is_vote = match &request {
+        request::Request::Abort => true,
+        request::Request::Stage(wanted) => matches!(wanted, request::Wanted::Leave { lost: true, .. }),
+        _ => false,
+    };
+    let timeout_ms = if is_vote { COMMIT_MS } else { REQUEST_MS };
+    match service.ask(timeout_ms, request).await {
+        Response::Ring(status) => Ok(*status),
+        other => Err(failed(other)),
+    }
+}
+
+/// How long a commit may take. It asks a majority of the members twice for each layout of a plan, and each of them
+/// syncs before it answers.
+const COMMIT_MS: u64 = 20_000;

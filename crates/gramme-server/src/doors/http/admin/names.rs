@@ -1,0 +1,62 @@
+//! Finds the names of nodes. A node that is about to join, or has left, is in no layout, so this node uses the name
+//! that the other node gives itself.
+
+use crate::doors::http::failed;
+use crate::doors::http::problem::Problem;
+use crate::service::Service;
+use gramme_core::NodeId;
+use gramme_core::limits::REQUEST_MS;
+use gramme_node::request::{Request, Response};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// All nodes that this node knows, by their ids.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Names(BTreeMap<NodeId, Known>);
+
+#[derive(Clone, Debug)]
+struct Known {
+    name: String,
+    /// The address at which clients reach the node.
+    http: String,
+}
+
+impl Names {
+    /// Collects the names that the layout has, and those that the nodes give themselves.
+    pub(crate) async fn of(service: &Service) -> Result<Names, Problem> {
+        let mut names = Names::default();
+        for member in service.layout().members() {
+            names.add(member.id, &member.name, &member.http);
+        }
+        match service.ask(REQUEST_MS, Request::Nodes).await {
+            Response::Nodes(nodes) => {
+                nodes.iter().for_each(|known| names.add(known.node, &known.fact.name, &known.fact.http));
+                Ok(names)
+            }
+            other => Err(failed(other)),
+        }
+    }
+
+    /// Adds a node. If the node is known, the new name and address replace the old ones.
+    pub(crate) fn add(&mut self, node: NodeId, name: &str, http: &str) {
+        if !name.is_empty() {
+            self.0.insert(node, Known { name: name.to_owned(), http: http.to_owned() });
+        }
+    }
+
+    /// Returns `{"node": id, "name": name}`. If the name is not known, the id takes its place.
+    pub(crate) fn json(&self, node: NodeId) -> Value {
+        let id = node.to_string();
+        let name = self.0.get(&node).map_or(&id, |known| &known.name);
+        json!({ "node": id, "name": name })
+    }
+
+    pub(crate) fn all<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeId>) -> Vec<Value> {
+        nodes.into_iter().map(|node| self.json(*node)).collect()
+    }
+
+    /// Returns the address at which clients reach a node, if it is known.
+    pub(crate) fn http(&self, node: NodeId) -> Option<&str> {
+        self.0.get(&node).map(|known| &*known.http).filter(|http| !http.is_empty())
+    }
+}

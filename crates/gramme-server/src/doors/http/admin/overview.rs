@@ -1,0 +1,88 @@
+//! Answers `/v1/cluster/overview` with the status of every member, and with what [`crate::telemetry::health`] concludes from them.
+//! The node asks the members through their HTTP doors, as clients do.
+//!
+//! Invariant: the node asks the members at most once in [`FRESH`], however many clients ask it.
+
+mod ask;
+mod change;
+pub(crate) mod latency;
+
+use super::cluster;
+use crate::doors::http::input;
+use crate::doors::http::problem::Problem;
+use crate::service::Service;
+use crate::telemetry::health;
+use crate::telemetry::health::{Layouts, Told};
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Response, header};
+use bytes::Bytes;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// The latest answers for which this node has asked all members.
+#[derive(Default)]
+pub(crate) struct Overview {
+    status: Latest,
+    latency: Latest,
+}
+
+/// While an answer is fresh, every client that asks gets it.
+#[derive(Default)]
+struct Latest(Mutex<Option<(Instant, Bytes)>>);
+
+impl Latest {
+    async fn or(&self, gather: impl Future<Output = Value>) -> Response<Body> {
+        // If this node is already asking the members for another client, waits here and uses the same answer.
+        let mut latest = self.0.lock().await;
+        let text = match &*latest {
+            Some((at, text)) if at.elapsed() < FRESH => text.clone(),
+            _ => {
+                let text = Bytes::from(gather.await.to_string());
+                *latest = Some((Instant::now(), text.clone()));
+                text
+            }
+        };
+        let mut response = Response::new(Body::from(text));
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response
+    }
+}
+
+/// Answers `GET /v1/cluster/overview`.
+pub(crate) async fn overview(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Response<Body>, Problem> {
+    input::query(&parts.uri, &[])?;
+    Ok(service.overview.status.or(gather(&service)).await)
+}
+
+async fn gather(service: &Service) -> Value {
+    let asked = cluster::status_json(service).await;
+    let ring = service.cluster.ring();
+    let members = asked["members"].as_array().map_or(&[][..], Vec::as_slice);
+    let told = futures_util::future::join_all(members.iter().map(|member| word_of(service, &asked, member)));
+    let (told, change): (Vec<Told>, Value) = tokio::join!(told, change::gather(service));
+    health::overview(asked, &told, change, Layouts { reads: &ring.reads, newest: &ring.newest })
+}
+
+/// Returns the status of a member.
+async fn word_of(service: &Service, asked: &Value, member: &Value) -> Told {
+    if member["self"] == true {
+        return Ok(asked.clone());
+    }
+    let address = member["http"].as_str().unwrap_or_default();
+    let id = member["id"].as_str().unwrap_or_default();
+    let status = ask::get(service, id, address, "/v1/cluster/status").await?;
+    if status["node"]["id"] != member["id"] || status["cluster"] != asked["cluster"] {
+        return Err("another node answers there".into());
+    }
+    Ok(status)
+}
+
+const FRESH: Duration = Duration::from_secs(1);

@@ -1,0 +1,83 @@
+//! Sends one request to another node's HTTP door, on a connection of its own. A node that has TLS uses it, so that its
+//! token is not sent in the clear. If the other node takes plain connections only (`tls.clients = "off"`), the
+//! request is sent without TLS, unless this node demands TLS of its own clients.
+
+use crate::service::Service;
+use crate::service::node_auth;
+use axum::body::Body;
+use axum::http::{HeaderValue, Request, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+
+/// Sends a `GET` of `path` to the node with this id, whose HTTP door is at `address` (`host:port`), and returns the
+/// JSON of its answer. The error is a text for people, which completes the sentence "it cannot be asked:".
+///
+/// This node proves that it belongs to the cluster. It also presents its token, which the other node takes even if the two
+/// do not agree on the time.
+pub(super) async fn get(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
+    let answer = tokio::time::timeout(PATIENCE, unhurried(service, id, address, path)).await;
+    answer.map_err(|_| "it does not answer in time".to_owned())?
+}
+
+async fn unhurried(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
+    let connect = || async { TcpStream::connect(address).await.map_err(|e| e.to_string()) };
+    if let Some(tls) = &service.cluster.tls {
+        // The certificate of a node names the host of its peer address.
+        let ring = service.cluster.ring();
+        let peer = ring.peers.iter().find(|(node, _)| node.to_string() == id);
+        let named = peer.map_or(address, |(_, peer)| &peer.address);
+        match tls.connect(named, connect().await?).await {
+            Ok(secured) => return ask(secured, service, address, path).await,
+            Err(e) if tls.is_required() => return Err(format!("TLS with its HTTP door fails: {e}")),
+            Err(_) => {}
+        }
+    }
+    ask(connect().await?, service, address, path).await
+}
+
+async fn ask(
+    socket: impl AsyncRead + AsyncWrite + Unpin,
+    service: &Service,
+    address: &str,
+    path: &str,
+) -> Result<Value, String> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(socket)).await.map_err(|e| e.to_string())?;
+    let mut request =
+        Request::get(path).header(header::HOST, address).body(Body::empty()).map_err(|e| e.to_string())?;
+    if let Some(token) = &service.token {
+        let bearer = HeaderValue::from_str(&format!("Bearer {}", token.reveal()));
+        let mut bearer = bearer.map_err(|_| "the token cannot be sent in a header".to_owned())?;
+        bearer.set_sensitive(true);
+        request.headers_mut().insert(header::AUTHORIZATION, bearer);
+    }
+    if let Ok(mut proof) = HeaderValue::from_str(&node_auth::proof(&service.cluster)) {
+        proof.set_sensitive(true);
+        request.headers_mut().insert(node_auth::HEADER, proof);
+    }
+    let answer = async {
+        let response = sender.send_request(request).await.map_err(|e| e.to_string())?;
+        let status = response.status();
+        if status != StatusCode::OK {
+            return Err(format!("it answers with status {}", status.as_u16()));
+        }
+        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        serde_json::from_slice(&body.map_err(|e| e.to_string())?.to_bytes()).map_err(|e| e.to_string())
+    };
+    // Polls the connection too, since it makes no progress otherwise. It may end before the whole answer has been read.
+    let mut answer = std::pin::pin!(answer);
+    tokio::select! {
+        answer = answer.as_mut() => answer,
+        _ = connection => answer.await,
+    }
+}
+
+/// How long a node may take to answer.
+const PATIENCE: Duration = Duration::from_millis(1500);
+/// The largest answer: some hundred bytes for each member, and as many for each partition that is behind or is being
+/// received.
+const ANSWER_BYTES_MAX: usize = 16 << 20;

@@ -1,0 +1,56 @@
+//! Tells the latencies of the past five minutes, of this node or of all. They are too many for each status, so a dashboard asks for
+//! them when it opens.
+
+use super::ask;
+use crate::doors::http::admin::cluster;
+use crate::doors::http::input;
+use crate::doors::http::problem::Problem;
+use crate::service::Service;
+use crate::telemetry::tally;
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::Response;
+use axum::http::request::Parts;
+use futures_util::future::join_all;
+use gramme_core::Member;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Answers `GET /v1/cluster/latency`.
+pub(in crate::doors::http) async fn of_node(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    Ok(Json(own(&service)))
+}
+
+/// Answers `GET /v1/cluster/overview/latency`. Members that do not tell are left out.
+pub(in crate::doors::http) async fn of_all(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Response<Body>, Problem> {
+    input::query(&parts.uri, &[])?;
+    let gather = async {
+        let members = service.cluster.members();
+        let told = join_all(members.iter().map(|member| of_member(&service, member))).await;
+        json!({ "nodes": told.into_iter().flatten().collect::<Vec<_>>() })
+    };
+    Ok(service.overview.latency.or(gather).await)
+}
+
+fn own(service: &Service) -> Value {
+    let present = tally::latency_json(&service.metrics.tallies());
+    let looks = service.metrics.past.all_json(Instant::now(), present);
+    json!({ "id": service.node().to_string(), "name": service.name, "looks": looks })
+}
+
+async fn of_member(service: &Service, member: &Member) -> Option<Value> {
+    if member.id == service.node() {
+        return Some(own(service));
+    }
+    let (id, (address, _)) = (member.id.to_string(), cluster::doors_of(service, member));
+    ask::get(service, &id, &address, "/v1/cluster/latency").await.ok().filter(|told| told["id"] == id)
+}

@@ -1,0 +1,113 @@
+//! Answers `GET /v1/cluster/records`, which returns whole records for backups. [`crate::doors::http::given_back`] restores them.
+
+use crate::doors::http::failed;
+use crate::doors::http::input;
+use crate::doors::http::problem::Problem;
+use crate::service::Service;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Response, header};
+use bytes::Bytes;
+use gramme_core::PartitionId;
+use gramme_core::backup::write_row;
+use gramme_core::codec::{Writer, encode_record};
+use gramme_core::limits::{LIST_PAGE_KEYS_MAX, REQUEST_MS, VALUE_BYTES_DEFAULT_MAX};
+use gramme_node::request::{self, Call, CopyPage};
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+/// Returns a page of one partition's records, in the row format of `docs/format/backup.md`.
+pub(crate) async fn get(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Response<Body>, Problem> {
+    let page = page_of(&parts)?;
+    let call = Call::new(COPY_MS, request::Request::Copy(page));
+    let copied = match service.shards.call(call).await {
+        request::Response::Copied(copied) => copied,
+        other => return Err(failed(other)),
+    };
+    let mut entries = copied.entries;
+    let is_large = entries.iter().any(|(_, record)| record.content_bytes() > VALUE_BYTES_DEFAULT_MAX);
+    let mut encode = move || {
+        let mut rows = Writer::new();
+        entries.drain(..).for_each(|(key, record)| write_row(&mut rows, &key, &encode_record(&record)));
+        rows.into_bytes()
+    };
+    // The clients of this shard would wait for a large collection.
+    let rows = match is_large {
+        true => tokio::task::spawn_blocking(encode).await.map_err(|_| Problem::overloaded())?,
+        false => encode(),
+    };
+    let mut response = Response::new(Body::from(rows));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    if let Some(next) = &copied.next_after {
+        crate::doors::http::data::output::put(headers, "gramme-next", &hex(next));
+    }
+    if let Some(seen) = copied.seen {
+        crate::doors::http::data::output::put(headers, "gramme-seen", &format!("{seen:016x}"));
+    }
+    Ok(response)
+}
+
+fn page_of(parts: &Parts) -> Result<CopyPage, Problem> {
+    let mut partition = None;
+    let mut page = CopyPage { partition: PartitionId(0), after: None, keys_max: LIST_PAGE_KEYS_MAX as u32 };
+    for (name, value) in input::query(&parts.uri, &["after", "limit", "partition"])? {
+        let text = String::from_utf8_lossy(&value);
+        let wrong = |what: &str| Problem::bad_request(format!("{name} is {text:?}: {what}"));
+        match &*name {
+            "partition" => {
+                partition = Some(text.parse().map_err(|_| wrong("write the number of a partition"))?);
+            }
+            "after" => {
+                page.after = Some(unhex(&text).ok_or_else(|| wrong("send back what Gramme-Next said"))?);
+            }
+            _ => {
+                let limit = text.parse().ok().filter(|&limit| limit > 0);
+                page.keys_max = limit.ok_or_else(|| wrong("write a number of keys from 1"))?;
+            }
+        }
+    }
+    page.partition = PartitionId(
+        partition.ok_or_else(|| Problem::bad_request("partition is missing: write ?partition=NUMBER"))?,
+    );
+    Ok(page)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+fn unhex(text: &str) -> Option<Bytes> {
+    let digits = text.as_bytes();
+    if !digits.len().is_multiple_of(2) || digits.is_empty() {
+        return None;
+    }
+    let digit = |b: u8| char::from(b).to_digit(16).map(|digit| digit as u8);
+    digits
+        .chunks_exact(2)
+        .map(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?))
+        .collect::<Option<Vec<u8>>>()
+        .map(Bytes::from)
+}
+
+/// How long a page may take, since the node may have to read it from disk.
+const COPY_MS: u64 = 5 * REQUEST_MS;
+
+#[cfg(test)]
+mod tests {
+    use super::{hex, unhex};
+
+    #[test]
+    fn a_place_to_go_on_survives_the_way_through_a_header() {
+        assert_eq!(unhex(&hex(b"\x05carts\0\xff")).as_deref(), Some(&b"\x05carts\0\xff"[..]));
+        assert_eq!(unhex("0g"), None);
+        assert_eq!(unhex("012"), None);
+    }
+}

@@ -1,0 +1,85 @@
+//! Answers `/v1/cluster/ring` with the homes of every partition. Clients learn from it which nodes to ask for a key, so
+//! every user may ask. They ask again every few seconds, and the ETag spares them an answer that they have.
+
+use super::cluster;
+use crate::doors::http::data::conditions::{Conditions, Looks};
+use crate::doors::http::data::output;
+use crate::doors::http::problem::Problem;
+use crate::doors::http::{admit, input};
+use crate::service::Service;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::http::{Response, StatusCode};
+use gramme_core::gossip::user::Right;
+use gramme_core::{Layout, Member, PartitionId};
+use md5::{Digest, Md5};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Answers `GET /v1/cluster/ring`. Without the right `metrics` the answer says only what a client needs to find the
+/// homes of a key.
+pub(crate) async fn ring(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Response<Body>, Problem> {
+    input::query(&parts.uri, &[])?;
+    let layout = service.layout();
+    let is_brief = !admit::who(&service, &parts.headers).is_some_and(|who| who.may(Right::Metrics));
+    let members = layout.members().iter().map(|member| {
+        let (http, resp) = cluster::doors_of(&service, member);
+        let mut told =
+            if is_brief { json!({ "id": member.id.to_string() }) } else { share_of(&layout, member) };
+        told["http"] = http.into();
+        told["resp"] = resp.into();
+        told
+    });
+    let mut ring = json!({ "version": layout.version(), "partitions": layout.partitions() });
+    if !is_brief {
+        ring["hash"] = layout.hash().to_string().into();
+        ring["n"] = layout.n().into();
+    }
+    ring["members"] = members.collect();
+    ring["homes"] = homes_of(&layout);
+
+    let text = ring.to_string();
+    let tag = tag_of(&text);
+    let is_known = !Conditions::of_read(&parts.headers).none_matches(Looks::tagged(tag));
+    let mut response = Response::new(if is_known { Body::empty() } else { Body::from(text) });
+    if is_known {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+    }
+    let headers = response.headers_mut();
+    output::put(headers, "content-type", "application/json");
+    output::put(headers, "etag", &format!("\"{tag:016x}\""));
+    output::put(headers, "gramme-node", &service.node().to_string());
+    Ok(response)
+}
+
+/// Describes a member, with how many partitions it keeps a copy of, and how many would be fair by its weight.
+fn share_of(layout: &Layout, member: &Member) -> Value {
+    let slots = (layout.n() * layout.partitions()) as f64;
+    let weights: u64 = layout.members().iter().map(|member| u64::from(member.weight)).sum();
+    // A member can be a home of a partition only once.
+    let fair = (slots * f64::from(member.weight) / weights as f64).min(layout.partitions() as f64);
+    json!({
+        "id": member.id.to_string(),
+        "name": member.name,
+        "zone": member.zone,
+        "weight": member.weight,
+        "slots": layout.slots_of(member.id),
+        "fair": fair,
+    })
+}
+
+/// Returns the homes of each partition, as places in the list of members.
+fn homes_of(layout: &Layout) -> Value {
+    let place = |id| layout.members().binary_search_by_key(id, |member| member.id).ok();
+    let of = |at| layout.homes(PartitionId(at as u16)).iter().filter_map(place).collect::<Vec<_>>();
+    (0..layout.partitions()).map(of).collect::<Vec<_>>().into()
+}
+
+fn tag_of(text: &str) -> u64 {
+    let digest: [u8; 16] = Md5::digest(text.as_bytes()).into();
+    (u128::from_be_bytes(digest) >> 64) as u64
+}

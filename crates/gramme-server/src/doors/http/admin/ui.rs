@@ -1,0 +1,113 @@
+//! Answers `/ui` with the dashboard: a page and its files, embedded in the binary. The page uses this node's JSON
+//! endpoints, as any client could. [`crate::telemetry::health`] judges the state of the cluster, and the page only shows the
+//! result.
+//!
+//! Invariant: the page needs no files from elsewhere, and its content security policy forbids to load any.
+
+use crate::doors::http::problem::Problem;
+use crate::doors::http::{browsers, input};
+use axum::body::Body;
+use axum::extract::Path;
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
+
+/// Answers `GET /ui`.
+pub(crate) async fn page(parts: Parts) -> Result<Response<Body>, Problem> {
+    input::query(&parts.uri, &[])?;
+    Ok(embedded("text/html; charset=utf-8", include_str!("ui/index.html")))
+}
+
+/// Answers `GET /`: sends browsers to the dashboard.
+pub(crate) async fn from_root(parts: Parts) -> Result<Response<Body>, Problem> {
+    if !browsers::asks(&parts.headers) {
+        return Err(Problem::unknown_path());
+    }
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::FOUND;
+    response.headers_mut().insert(header::LOCATION, HeaderValue::from_static("ui"));
+    Ok(response)
+}
+
+/// Answers `GET /ui/` by sending the browser to `/ui`, since the links of the page are relative to that path.
+pub(crate) async fn to_page() -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
+    response.headers_mut().insert(header::LOCATION, HeaderValue::from_static("../ui"));
+    response
+}
+
+/// Answers `GET /ui/{file}` with a file of the page, or with the client for a language, which is one file too.
+pub(crate) async fn file(Path(name): Path<String>, parts: Parts) -> Result<Response<Body>, Problem> {
+    input::query(&parts.uri, &[])?;
+    match FILES.iter().find(|(known, _)| *known == name) {
+        Some((name, text)) => {
+            let media = match name.rsplit_once('.') {
+                Some((_, "css")) => "text/css",
+                Some((_, "py")) => "text/x-python; charset=utf-8",
+                Some((_, "mts")) => "text/x-typescript; charset=utf-8",
+                _ => "text/javascript",
+            };
+            Ok(embedded(media, text))
+        }
+        None => Err(Problem::refused(
+            StatusCode::NOT_FOUND,
+            "unknown_path",
+            "the dashboard has no such file: it is at /ui",
+        )),
+    }
+}
+
+fn embedded(media: &'static str, text: &'static str) -> Response<Body> {
+    let mut response = Response::new(Body::from(text));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
+    // Another release of the node has another page, so browsers must ask each time whether the file has changed.
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    for (name, value) in HEADERS {
+        headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
+    }
+    response
+}
+
+const HEADERS: [(&str, &str); 4] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+    ("referrer-policy", "no-referrer"),
+];
+
+const FILES: &[(&str, &str)] = &[
+    ("style.css", include_str!("ui/style.css")),
+    ("data.css", include_str!("ui/data.css")),
+    ("main.js", include_str!("ui/main.js")),
+    ("model.js", include_str!("ui/model.js")),
+    ("ring.js", include_str!("ui/ring.js")),
+    ("latency.js", include_str!("ui/latency.js")),
+    ("panels.js", include_str!("ui/panels.js")),
+    ("change.js", include_str!("ui/change.js")),
+    ("plan.js", include_str!("ui/plan.js")),
+    ("changing.js", include_str!("ui/changing.js")),
+    ("write.js", include_str!("ui/write.js")),
+    ("session.js", include_str!("ui/session.js")),
+    ("address.js", include_str!("ui/address.js")),
+    ("attributes.js", include_str!("ui/attributes.js")),
+    ("data.js", include_str!("ui/data.js")),
+    ("differ.js", include_str!("ui/differ.js")),
+    ("editor.js", include_str!("ui/editor.js")),
+    ("entry.js", include_str!("ui/entry.js")),
+    ("follow.js", include_str!("ui/follow.js")),
+    ("json.js", include_str!("ui/json.js")),
+    ("login.js", include_str!("ui/login.js")),
+    ("merging.js", include_str!("ui/merging.js")),
+    ("plain.js", include_str!("ui/plain.js")),
+    ("shapes.js", include_str!("ui/shapes.js")),
+    ("store.js", include_str!("ui/store.js")),
+    ("value.js", include_str!("ui/value.js")),
+    ("why.js", include_str!("ui/why.js")),
+    ("gramme.py", include_str!("../../../../../../clients/python/gramme/__init__.py")),
+    ("gramme.mjs", include_str!("../../../../../../clients/js/gramme.mjs")),
+    ("gramme.d.mts", include_str!("../../../../../../clients/js/gramme.d.mts")),
+];

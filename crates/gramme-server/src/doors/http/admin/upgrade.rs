@@ -1,0 +1,56 @@
+//! Answers `/v1/cluster/upgrade`: which releases the nodes run, and the order to use the formats of the newest one.
+
+use crate::doors::http::failed;
+use crate::doors::http::input;
+use crate::doors::http::problem::Problem;
+use crate::service::Service;
+use axum::Json;
+use axum::extract::State;
+use axum::http::request::Parts;
+use gramme_core::gossip::level::{LEVEL, level_of};
+use gramme_core::limits::REQUEST_MS;
+use gramme_node::request::{Health, NodeKnown, Request, Response};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Answers `GET`.
+pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    Ok(Json(to_json(&service).await?))
+}
+
+/// Answers `POST`: gives the order, and returns the same as `GET`.
+pub(crate) async fn post(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    match service.ask(ORDER_MS, Request::Upgrade).await {
+        Response::Published => Ok(Json(to_json(&service).await?)),
+        other => Err(failed(other)),
+    }
+}
+
+async fn to_json(service: &Service) -> Result<Value, Problem> {
+    let known = match service.ask(REQUEST_MS, Request::Nodes).await {
+        Response::Nodes(known) => known,
+        other => return Err(failed(other)),
+    };
+    let shards = service.statuses().await;
+    let nodes = service.cluster.members().into_iter().map(|member| {
+        let fact = known.iter().find(|known| known.node == member.id).map(|NodeKnown { fact, .. }| fact);
+        let peer = shards.iter().flat_map(|shard| &shard.peers).find(|peer| peer.node == member.id);
+        json!({
+            "node": member.id.to_string(),
+            "name": member.name,
+            "up": member.id == service.node() || peer.is_some_and(|peer| peer.health != Health::Down),
+            "release": fact.map(|fact| &fact.release),
+            "level": fact.map(|fact| level_of(fact.features)),
+        })
+    });
+    Ok(json!({
+        "level": service.cluster.users.level(),
+        "newest": LEVEL,
+        "nodes": nodes.collect::<Vec<Value>>(),
+    }))
+}
+
+/// How long the order may take: the node must store it.
+const ORDER_MS: u64 = 3 * REQUEST_MS;

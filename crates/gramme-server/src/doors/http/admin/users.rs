@@ -1,0 +1,205 @@
+//! Answers `/v1/users`: shows, adds, changes and removes users. Only a request that makes a token gets it; afterwards
+//! nobody can read it any more.
+
+pub(crate) mod restore;
+
+use crate::doors::http::input;
+use crate::doors::http::problem::{Problem, unknown};
+use crate::service::Service;
+use crate::service::user_changes;
+use crate::service::user_changes::Unchanged;
+use crate::users::{grants, tokens};
+use axum::Json;
+use axum::extract::{Path, Request, State};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use gramme_core::gossip::user::{Grant, TokenHash, User};
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+
+/// Answers `GET /v1/users` with all users, in order of name, and whether the cluster lets in anybody without a token.
+/// With `?tokens=whole` it gives the whole hashes of their tokens, for a backup.
+pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
+    let to_json = match input::query(&parts.uri, &["tokens"])?.pop() {
+        None => to_json,
+        Some((_, value)) if value == b"whole" => restore::to_json,
+        Some(_) => {
+            return Err(Problem::bad_request("tokens is whole, or left out: then only their ids are given"));
+        }
+    };
+    let users = &service.cluster.users;
+    let is_open = users.stranger(service.token.as_ref()).is_some();
+    let users: Vec<Value> = users.all().values().map(|known| to_json(&known.name, &known.user)).collect();
+    Ok(Json(json!({ "users": users, "open": is_open })))
+}
+
+/// Answers `GET /v1/users/{user}`.
+pub(crate) async fn get(
+    State(service): State<Arc<Service>>,
+    Path(name): Path<String>,
+    parts: Parts,
+) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    let known = service.cluster.users.get(&name).ok_or_else(|| user_changes::unknown(&name))?;
+    Ok(Json(to_json(&known.name, &known.user)))
+}
+
+/// Answers `POST /v1/users/{user}`: adds or changes a user, as the body says, and returns the user. If the body asks
+/// for a token, the answer has it.
+pub(crate) async fn post(
+    State(service): State<Arc<Service>>,
+    Path(name): Path<String>,
+    request: Request,
+) -> Result<Json<Value>, Problem> {
+    let (parts, body) = request.into_parts();
+    input::query(&parts.uri, &[])?;
+    let wanted = Wanted::read(&input::object(body, EXAMPLE).await?)?;
+    let made = wanted.token.then(|| tokens::make(&name));
+    let mut user = user_changes::change(&service, &name, |before| {
+        let user = wanted.apply(&name, before, made.as_deref())?;
+        let shown = to_json(&name, &user);
+        Ok((Some(user), shown))
+    })
+    .await?;
+    if let Some(token) = made {
+        user["token"] = token.into();
+    }
+    Ok(Json(user))
+}
+
+/// Answers `POST /v1/users/{user}/remove`. The method is not `DELETE` for the same reason as with buckets.
+pub(crate) async fn remove(
+    State(service): State<Arc<Service>>,
+    Path(name): Path<String>,
+    parts: Parts,
+) -> Result<Json<Value>, Problem> {
+    input::query(&parts.uri, &[])?;
+    user_changes::change(&service, &name, |before| match before {
+        Some(_) => Ok((None, ())),
+        None => Err(user_changes::unknown(&name)),
+    })
+    .await?;
+    Ok(Json(json!({ "user": name, "removed": true })))
+}
+
+/// The changes that a body asks for.
+struct Wanted {
+    /// Whether the user must not exist yet. Otherwise it must.
+    add: bool,
+    grant: Vec<Grant>,
+    revoke: Vec<Grant>,
+    token: bool,
+    /// The beginning of a token's hash.
+    remove_token: Option<String>,
+}
+
+impl Wanted {
+    fn read(body: &Map<String, Value>) -> Result<Wanted, Problem> {
+        let mut wanted =
+            Wanted { add: false, grant: Vec::new(), revoke: Vec::new(), token: false, remove_token: None };
+        for (name, value) in body {
+            let wrong = |what: &str| Problem::bad_request(format!("{name} is {value}: use {what}"));
+            match &**name {
+                "add" => wanted.add = value.as_bool().ok_or_else(|| wrong("true or false"))?,
+                "token" => wanted.token = value.as_bool().ok_or_else(|| wrong("true or false"))?,
+                "grant" | "revoke" => {
+                    let rights = value.as_array().ok_or_else(|| wrong("a list of rights"))?;
+                    let right = |right: &Value| {
+                        let text = right.as_str().ok_or_else(|| wrong("a list of rights"))?;
+                        grants::parse(text).map_err(Problem::bad_request)
+                    };
+                    let rights = rights.iter().map(right).collect::<Result<_, Problem>>()?;
+                    *(if name == "grant" { &mut wanted.grant } else { &mut wanted.revoke }) = rights;
+                }
+                "remove_token" => {
+                    let id = value.as_str().ok_or_else(|| wrong("the id of a token"))?;
+                    wanted.remove_token = Some(id.to_ascii_lowercase());
+                }
+                other => return Err(unknown("option of a user", other, &OPTIONS)),
+            }
+        }
+        Ok(wanted)
+    }
+
+    fn apply(&self, name: &str, before: Option<User>, made: Option<&str>) -> Result<User, Unchanged> {
+        let mut user = match before {
+            Some(_) if self.add => {
+                return Err(Unchanged::Declined(format!(
+                    "there is a user {name} already: change it with `gramme user grant`, `revoke` or `token add`"
+                )));
+            }
+            None if !self.add => return Err(user_changes::unknown(name)),
+            before => before.unwrap_or_default(),
+        };
+        for grant in &self.revoke {
+            if !user.grants.remove(grant) {
+                let has: Vec<String> = user.grants.iter().map(grants::text).collect();
+                return Err(Unchanged::Declined(format!(
+                    "{name} has no right {}: it has {}",
+                    grants::text(grant),
+                    if has.is_empty() { "none".to_owned() } else { has.join(", ") }
+                )));
+            }
+        }
+        user.grants.extend(self.grant.iter().cloned());
+        if let Some(id) = &self.remove_token {
+            let is_it =
+                |hash: &&TokenHash| id.len() >= ID_DIGITS_MIN && tokens::hex(*hash).starts_with(&**id);
+            let found: Vec<TokenHash> = user.tokens.iter().filter(is_it).copied().collect();
+            let [hash] = found[..] else {
+                return Err(Unchanged::Declined(format!(
+                    "{name} has no single token {id}: `gramme user show {name}` shows the ids of its tokens"
+                )));
+            };
+            user.tokens.remove(&hash);
+        }
+        user.tokens.extend(made.map(|token| tokens::hash(token.as_bytes())));
+        Ok(user)
+    }
+}
+
+fn to_json(name: &str, user: &User) -> Value {
+    json!({
+        "user": name,
+        "off": user.is_off,
+        "rights": user.grants.iter().map(grants::text).collect::<Vec<_>>(),
+        "tokens": user.tokens.iter().map(tokens::id).collect::<Vec<_>>(),
+    })
+}
+
+impl From<Unchanged> for Problem {
+    fn from(why: Unchanged) -> Problem {
+        match why {
+            Unchanged::Declined(why) => Problem::refused(StatusCode::CONFLICT, "declined", why),
+            Unchanged::Unknown(why) => Problem::refused(StatusCode::NOT_FOUND, "unknown_user", why),
+            Unchanged::Failed(failure) => (*failure).into(),
+        }
+    }
+}
+
+const EXAMPLE: &str = "{\"add\": true, \"grant\": [\"read:carts\"], \"token\": true}";
+const OPTIONS: [&str; 5] = ["add", "grant", "revoke", "token", "remove_token"];
+/// How many digits of a token's hash name it.
+const ID_DIGITS_MIN: usize = 8;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
+mod tests {
+    use super::*;
+    use crate::damaged::samples;
+
+    #[test]
+    fn damaged_bodies_are_refused_or_make_a_user_that_can_be_shown() {
+        let valid = [EXAMPLE, "{\"revoke\": [\"write:carts/%FFa\"], \"remove_token\": \"AB01cd23\"}"];
+        let words: [&[u8]; 8] = [b"null", b"[", b"\"", b"\\u0000", b"%", b":", b"/", b"true"];
+        samples(&valid.map(|body| body.as_bytes().to_vec()), &words).damage(|input| {
+            let Ok(Value::Object(object)) = serde_json::from_slice(input) else { return false };
+            let Ok(wanted) = Wanted::read(&object) else { return false };
+            let before = (!wanted.add).then(User::default);
+            if let Ok(user) = wanted.apply("ada", before, Some("ada.token")) {
+                assert_eq!(to_json("ada", &user)["tokens"].as_array().unwrap().len(), 1);
+            }
+            true
+        });
+    }
+}

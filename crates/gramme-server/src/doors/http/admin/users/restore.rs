@@ -1,0 +1,158 @@
+//! Answers `POST /v1/users`, which restores the users of a backup. Users that the cluster has, or has removed, stay as
+//! they are.
+//!
+//! A cluster without a token and without users lets everybody in until it gets its first user. So it takes users only
+//! from a client that is an administrator among them: nobody else could finish the restore.
+
+use super::grants;
+use crate::doors::http::admit::who_of;
+use crate::doors::http::{Problem, input};
+use crate::service::Service;
+use crate::service::user_changes;
+use crate::users::{Users, tokens};
+use axum::Json;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use gramme_core::gossip::user::{User, is_user_name};
+use gramme_core::limits::{USER_GRANTS_MAX, USER_TOKENS_MAX};
+use gramme_node::Accounts;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Body {
+    users: Vec<Saved>,
+}
+
+/// A user as [`to_json`] writes it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Saved {
+    user: String,
+    off: bool,
+    rights: Vec<String>,
+    tokens: Vec<String>,
+}
+
+/// Returns a user with the whole hashes of its tokens.
+pub(super) fn to_json(name: &str, user: &User) -> Value {
+    json!({
+        "user": name,
+        "off": user.is_off,
+        "rights": user.grants.iter().map(grants::text).collect::<Vec<_>>(),
+        "tokens": user.tokens.iter().map(|hash| tokens::hex(hash)).collect::<Vec<_>>(),
+    })
+}
+
+/// Adds the users in the body that are new here. Returns the names of these, and of the others.
+pub(in crate::doors::http) async fn post(
+    State(service): State<Arc<Service>>,
+    request: Request,
+) -> Result<Json<Value>, Problem> {
+    let (parts, body) = request.into_parts();
+    input::query(&parts.uri, &[])?;
+    let (body, _room) = input::value(&service, &parts.headers, body).await?;
+    let body: Body = serde_json::from_slice(&body)
+        .map_err(|e| Problem::bad_request(format!("the body is no list of users of a backup: {e}")))?;
+    let mut users =
+        body.users.iter().map(Saved::read).collect::<Result<Vec<_>, _>>().map_err(Problem::bad_request)?;
+    if service.cluster.users.stranger(service.token.as_ref()).is_some() {
+        check_stays(&users, &parts.headers)?;
+    }
+    // An open cluster takes an administrator first.
+    users.sort_by_key(|(_, user)| !can_enter(user));
+    let (mut added, mut kept) = (Vec::new(), Vec::new());
+    for (name, user) in users {
+        let was_removed = service.cluster.users.was_removed(&name);
+        let is_new = user_changes::change(&service, &name, |before| match before {
+            None if !was_removed => Ok((Some(user), true)),
+            before => Ok((before, false)),
+        });
+        let names = if is_new.await? { &mut added } else { &mut kept };
+        names.push(name);
+    }
+    Ok(Json(json!({ "added": added, "kept": kept })))
+}
+
+impl Saved {
+    fn read(&self) -> Result<(String, User), String> {
+        let name = &self.user;
+        if !is_user_name(name) {
+            return Err(format!("{name:?} is no name for a user"));
+        }
+        if self.tokens.len() > USER_TOKENS_MAX || self.rights.len() > USER_GRANTS_MAX {
+            return Err(format!("{name} has more than {USER_TOKENS_MAX} tokens or {USER_GRANTS_MAX} rights"));
+        }
+        let hash = |text: &String| {
+            tokens::unhex(text.as_bytes())
+                .ok_or_else(|| format!("a token of {name} is no SHA-256 in hexadecimal"))
+        };
+        let user = User {
+            is_off: self.off,
+            tokens: self.tokens.iter().map(hash).collect::<Result<_, _>>()?,
+            grants: self.rights.iter().map(|right| grants::parse(right)).collect::<Result<_, _>>()?,
+        };
+        Ok((name.clone(), user))
+    }
+}
+
+/// Refuses users among whom the client is no administrator.
+fn check_stays(users: &[(String, User)], headers: &HeaderMap) -> Result<(), Problem> {
+    if users.is_empty() {
+        return Ok(());
+    }
+    let then = Users::default();
+    let known = users.iter().map(|(name, user)| (name.clone(), Arc::new(user.clone()))).collect();
+    then.set(Accounts { users: known, ..Accounts::default() });
+    if who_of(&then, None, headers).is_some_and(|who| who.is_admin()) {
+        return Ok(());
+    }
+    let admins: Vec<&str> =
+        users.iter().filter(|(_, user)| can_enter(user)).map(|(name, _)| &**name).take(NAMES_MAX).collect();
+    let theirs = match admins.is_empty() {
+        true => String::new(),
+        false => format!("give the token of an administrator of the backup ({}), or ", admins.join(", ")),
+    };
+    Err(Problem::refused(
+        StatusCode::CONFLICT,
+        "declined",
+        format!(
+            "this cluster lets everybody in, and with the users of the backup it would lock you out: {theirs}add an administrator with `gramme user add NAME admin`, and use that one's token"
+        ),
+    ))
+}
+
+fn can_enter(user: &User) -> bool {
+    user.is_admin() && !user.tokens.is_empty()
+}
+
+/// How many administrators a refusal names.
+const NAMES_MAX: usize = 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::damaged::samples;
+
+    #[test]
+    fn damaged_users_of_a_backup_are_refused_or_come_back_as_they_are_shown() {
+        let hash = "ab".repeat(32);
+        let valid = [format!(
+            r#"{{"users": [{{"user": "ada", "off": false, "rights": ["admin"], "tokens": ["{hash}"]}},
+                {{"user": "shop", "off": true, "rights": ["read:carts/u%FF", "write:b"], "tokens": []}}]}}"#
+        )];
+        let words: [&[u8]; 8] = [b"null", b"\"", b"[", b"{", b",", b"true", b"%", b"\\u0000"];
+        let read = |body: &[u8]| -> Option<Vec<(String, User)>> {
+            let body: Body = serde_json::from_slice(body).ok()?;
+            body.users.iter().map(|saved| saved.read().ok()).collect()
+        };
+        samples(&valid.map(String::into_bytes), &words).damage(|input| {
+            let Some(users) = read(input) else { return false };
+            let shown: Vec<Value> = users.iter().map(|(name, user)| to_json(name, user)).collect();
+            assert_eq!(read(json!({ "users": shown }).to_string().as_bytes()), Some(users));
+            true
+        });
+    }
+}

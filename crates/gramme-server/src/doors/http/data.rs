@@ -1,0 +1,10 @@
+//! The data API: keys, listings, conditional requests and long polling.
+
+pub(crate) mod attributes;
+pub(crate) mod conditions;
+pub(crate) mod exact;
+pub(crate) mod fields;
+pub(crate) mod kv;
+pub(crate) mod list;
+pub(crate) mod output;
+pub(crate) mod waiting;

@@ -1,0 +1,129 @@
+//! Serves requests with `Gramme-Exact: 1`, which read and write values in the [exact form](crate::exact). Other reads
+//! get a collection as JSON text, with a warning if that text cannot hold all its bytes.
+
+use super::kv::{Write, answer};
+use super::output;
+use crate::doors::http::input;
+use crate::doors::http::problem::Problem;
+use crate::exact::groups::StreamState;
+use crate::exact::write::View;
+use crate::exact::{BASE64, Data, ExactValue, JSON_BYTES_MAX, STRING};
+use crate::keys;
+use crate::service::Service;
+use axum::body::Body;
+use axum::http::{HeaderMap, Response};
+use gramme_core::bucket::Mode;
+use gramme_core::collection::{self, Kind, elements_of, entries};
+use gramme_core::gossip::level::GROUPS_FROM;
+use gramme_core::limits::{COLLECTION_ROW_BYTES_MAX, REQUEST_MS_MAX};
+use gramme_core::{Record, Sibling};
+use gramme_wire::Op;
+use serde::Serialize;
+use std::cell::Cell;
+use std::sync::Arc;
+
+pub(super) fn is_requested(headers: &HeaderMap) -> Result<bool, Problem> {
+    input::flag(headers, HEADER)
+}
+
+/// A sibling in the exact form.
+#[derive(Serialize)]
+pub(crate) struct ExactSibling<'s> {
+    #[serde(flatten)]
+    members: serde_json::Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    elements: Option<View<'s>>,
+    #[serde(flatten)]
+    stream: Option<StreamState<'s>>,
+}
+
+impl ExactSibling<'_> {
+    pub(crate) fn new(sibling: &Sibling, now_ms: u64) -> ExactSibling<'_> {
+        let mut members = output::sibling_json(sibling, now_ms);
+        let elements = elements_of(sibling).filter(|_| sibling.is_live(now_ms));
+        let view = elements.map(|elements| View::exact(elements));
+        if sibling.is_live(now_ms) {
+            members["type"] = elements.map_or(STRING, |elements| elements.kind().name()).into();
+        }
+        let stream = elements.filter(|elements| elements.kind() == Kind::Stream);
+        if let Some(stream) = stream {
+            members["last_id"] = entries::last_id(stream).to_string().into();
+        }
+        if view.as_ref().is_some_and(View::is_base64) {
+            members["encoding"] = BASE64.into();
+        }
+        ExactSibling { members, elements: view, stream: stream.and(view).map(StreamState::new) }
+    }
+}
+
+/// Replaces the collection in a record with its JSON view. Returns a warning if the view has escaped bytes.
+pub(super) fn replace_with_view(record: &mut Record) -> Option<&'static str> {
+    let is_escaped = Cell::new(false);
+    collection::tell(record, |elements| {
+        let view = View::new(elements);
+        is_escaped.set(is_escaped.get() || view.is_escaped());
+        view.to_bytes()
+    });
+    is_escaped.get().then_some(ESCAPED)
+}
+
+/// Answers a `PUT` whose body is a value in the exact form.
+pub(crate) async fn put(
+    service: &Arc<Service>,
+    mut write: Write,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Response<Body>, Problem> {
+    let is_attribute = |name: &str| name == "gramme-ttl" || name.starts_with(super::attributes::META_PREFIX);
+    if let Some(name) = headers.keys().find(|name| is_attribute(name.as_str())) {
+        return Err(Problem::bad_request(format!(
+            "with Gramme-Exact the body has the expiry and the metadata: leave out the header {name}"
+        )));
+    }
+    let (body, _room) = input::body_up_to(JSON_BYTES_MAX, service, headers, body).await?;
+    let is_large = body.len() as u64 > COLLECTION_ROW_BYTES_MAX;
+    let decode = move || {
+        let exact = ExactValue::parse(&body)?;
+        Ok::<_, String>((exact.decode(crate::os::random::word())?, exact.needs_groups()))
+    };
+    let value = match is_large {
+        true => tokio::task::spawn_blocking(decode).await.map_err(|_| Problem::overloaded())?,
+        false => decode(),
+    };
+    let (value, needs_groups) = value.map_err(Problem::bad_request)?;
+    if needs_groups {
+        check_takes_groups(service).await?;
+    }
+    let op = match value.data {
+        Data::String(bytes) => Op::Set(bytes),
+        Data::Collection(edits) => {
+            check_takes_collections(service, write.key.bucket()).await?;
+            Op::edit(edits)
+        }
+    };
+    let put = write.put(op, value.content_type, value.meta, None, write.context.clone());
+    let put = keys::expiring_at(service, put, value.expires_ms);
+    write.consistency.timeout_ms = write.consistency.timeout_ms.max((2 * put.work_ms()).min(REQUEST_MS_MAX));
+    answer(service, &write, put).await
+}
+
+async fn check_takes_collections(service: &Service, bucket: &str) -> Result<(), Problem> {
+    if service.settings_of(bucket).await?.mode != Mode::Lww {
+        return Err(Problem::bad_request(format!(
+            "the bucket {bucket} keeps siblings, and collections need mode lww: run `gramme bucket set {bucket} mode=lww`"
+        )));
+    }
+    Ok(keys::needs_numbers(service).await?)
+}
+
+pub(crate) async fn check_takes_groups(service: &Service) -> Result<(), Problem> {
+    if service.reaches_level(GROUPS_FROM).await {
+        return Ok(());
+    }
+    Err(Problem::bad_request(
+        "older releases cannot read the groups and counters of a stream: once all nodes are up and run this release, run `gramme cluster upgrade`",
+    ))
+}
+
+pub(crate) const HEADER: &str = "gramme-exact";
+const ESCAPED: &str = "this collection has bytes that are not UTF-8, each shown as U+FFFD and two hexadecimal digits: send Gramme-Exact: 1 to get them as base64";

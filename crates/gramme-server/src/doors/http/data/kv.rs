@@ -1,0 +1,388 @@
+//! Answers `/v1/kv/{bucket}/{key}`: reads, writes and deletes a key, or adds to the number under it.
+
+use super::attributes;
+use super::conditions::{Conditions, Looks};
+use super::exact::{self, ExactSibling};
+use super::output::{self, Form};
+use super::waiting::{Wait, Waited};
+use crate::doors::http::admit::{admit, may_read};
+use crate::doors::http::input;
+use crate::doors::http::input::Consistency;
+use crate::doors::http::problem::Problem;
+use crate::doors::http::{Answered, browsers};
+use crate::keys;
+use crate::service::Service;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Response, StatusCode};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use gramme_core::bucket::{Level, Mode};
+use gramme_core::collection::elements_of;
+use gramme_core::counter;
+use gramme_core::limits::CONDITION_LOOKS_MAX;
+use gramme_core::{Context, Key, RequestId, View};
+use gramme_node::request::{self, Got};
+use gramme_wire::{Done, Failure, Op, Put, Reason};
+use std::sync::Arc;
+
+/// Answers `GET` and `HEAD`.
+pub(crate) async fn get(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Response<Body>, Problem> {
+    let key = input::key_of(&parts.uri, PREFIX)?;
+    let form = if exact::is_requested(&parts.headers)? { Form::Exact } else { Form::of(&parts.headers) };
+    let consistency = input::consistency(&service, &parts.headers)?;
+    let min = input::context(&service, &parts.headers, "gramme-min", &key)?;
+    let explain = input::flag(&parts.headers, "gramme-explain")?;
+    let Some(mut wait) = Wait::of(&parts.headers) else {
+        let got = read(&service, &key, consistency, min, explain).await?;
+        return Ok(show(&service, &key, got, form, &parts.headers));
+    };
+    let request = Request::from_parts(parts, ());
+    let answer = async {
+        loop {
+            let got = read(&service, &key, consistency, min.clone(), explain).await?;
+            if !wait.holds_back(&service, &got) {
+                return Ok::<_, Problem>(show(&service, &key, got, form, request.headers()));
+            }
+            wait.for_change(&service, &key, got).await;
+            // The user may have lost the right meanwhile.
+            admit(&service, &request)?;
+        }
+    };
+    // Boxed, so that other reads need no room for it.
+    let mut response = Box::pin(answer).await.into_response();
+    output::put(response.headers_mut(), "preference-applied", &format!("wait={}", wait.seconds));
+    response.extensions_mut().insert(Waited(wait.waited));
+    Ok(response)
+}
+
+/// Answers `PUT`.
+pub(crate) async fn put(
+    State(service): State<Arc<Service>>,
+    request: Request,
+) -> Result<Response<Body>, Problem> {
+    let (parts, body) = request.into_parts();
+    let write = Write::of(&service, &parts)?;
+    if exact::is_requested(&parts.headers)? {
+        return Box::pin(exact::put(&service, write, &parts.headers, body)).await;
+    }
+    let content_type = input::content_type(&parts.headers)?;
+    let meta = attributes::read(&parts.headers)?;
+    let ttl_ms = input::ttl_ms(&parts.headers)?;
+    let (value, _room) = input::value(&service, &parts.headers, body).await?;
+    let context = write.context.clone();
+    let warning = attributes::warning(&meta);
+    let put = write.put(Op::Set(value), content_type, meta, ttl_ms, context);
+    let mut response = answer(&service, &write, put).await?;
+    if let Some(warning) = warning {
+        output::put(response.headers_mut(), "gramme-warning", &warning);
+    }
+    Ok(response)
+}
+
+/// Answers `DELETE`. Without a context it reads the key first, and deletes what it has read.
+pub(crate) async fn delete(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Response<Body>, Problem> {
+    let write = Write::of(&service, &parts)?;
+    let mut context = write.context.clone();
+    if context.is_none() && write.conditions.is_empty() && !service.requires_context(&write.key).await? {
+        let mut got = read(&service, &write.key, write.consistency, None, write.explain).await?;
+        if got.is_nothing_to_delete(write.request) {
+            if !may_read(&service, &parts.headers, &write.key) {
+                hide_checksums(&mut got.context);
+            }
+            return Ok(show(&service, &write.key, got, Form::Plain, &parts.headers));
+        }
+        context = Some(got.context);
+    }
+    let put = write.put(Op::Delete { collection: None }, Bytes::new(), Vec::new(), None, context);
+    answer(&service, &write, put).await
+}
+
+/// Answers `POST` with `?add=5`: adds to the number under the key, and returns the sum as text.
+pub(crate) async fn add(
+    State(service): State<Arc<Service>>,
+    parts: Parts,
+) -> Result<Response<Body>, Problem> {
+    let (key, given) = input::key_and(&parts.uri, PREFIX, &[ADD])?;
+    let Some((_, by)) = given.first() else {
+        let detail = "this path does not take POST: use PUT to write a key, or ?add=1 to add to a number";
+        let problem = Problem::refused(StatusCode::METHOD_NOT_ALLOWED, "unknown_method", detail);
+        let mut response = problem.into_response();
+        output::put(response.headers_mut(), "allow", "GET,HEAD,PUT,DELETE,PATCH");
+        return Ok(response);
+    };
+    let by = counter::whole(by).ok_or_else(|| {
+        let by = String::from_utf8_lossy(by);
+        Problem::bad_request(format!("add is {by:?}: use a whole number of 64 bits, such as 1 or -5"))
+    })?;
+    let write = Write::about(&service, &parts, key)?;
+    if service.settings_of(write.key.bucket()).await?.mode != Mode::Lww {
+        let bucket = write.key.bucket();
+        return Err(Problem::bad_request(format!(
+            "the bucket {bucket} keeps siblings, and numbers live in buckets of mode lww: use the bucket default, or type `gramme bucket set {bucket} mode=lww`"
+        )));
+    }
+    keys::needs_numbers(&service).await?;
+    let ttl_ms = input::ttl_ms(&parts.headers)?;
+    let named = parts.headers.contains_key("idempotency-key");
+    let op = Op::Add { by, named, sets_ttl: false, expected_sum: None };
+    let put = write.put(op, Bytes::new(), Vec::new(), ttl_ms, None);
+    answer(&service, &write, put).await
+}
+
+/// The parts that all writes have in common.
+pub(crate) struct Write {
+    pub(crate) key: Key,
+    pub(crate) consistency: Consistency,
+    pub(crate) context: Option<Context>,
+    request: RequestId,
+    retry: bool,
+    buffered: Option<bool>,
+    conditions: Conditions,
+    /// Whether the write has conditions, and its client may not read the key.
+    is_write_only: bool,
+    explain: bool,
+}
+
+impl Write {
+    fn of(service: &Service, parts: &Parts) -> Result<Write, Problem> {
+        Write::about(service, parts, input::key_of(&parts.uri, PREFIX)?)
+    }
+
+    pub(crate) fn about(service: &Service, parts: &Parts, key: Key) -> Result<Write, Problem> {
+        let conditions = Conditions::of_write(&parts.headers)?;
+        Ok(Write {
+            consistency: input::consistency(service, &parts.headers)?,
+            context: input::context(service, &parts.headers, "gramme-context", &key)?,
+            request: input::request_id(&parts.headers)?,
+            retry: input::flag(&parts.headers, "gramme-retry")?,
+            buffered: input::buffered(&parts.headers)?,
+            is_write_only: !conditions.is_empty() && !may_read(service, &parts.headers, &key),
+            conditions,
+            explain: input::flag(&parts.headers, "gramme-explain")?,
+            key,
+        })
+    }
+
+    pub(crate) fn put(
+        &self,
+        op: Op,
+        content_type: Bytes,
+        meta: Vec<(Bytes, Bytes)>,
+        ttl_ms: Option<u64>,
+        context: Option<Context>,
+    ) -> Put {
+        Put {
+            content_type,
+            meta,
+            ttl_ms,
+            context,
+            w: self.consistency.w,
+            pw: self.consistency.pw,
+            retry: self.retry,
+            buffered: self.buffered,
+            expect: self.conditions.single(),
+            explain: self.explain,
+            ..Put::with_op(self.key.clone(), op, self.request)
+        }
+    }
+}
+
+async fn read(
+    service: &Service,
+    key: &Key,
+    consistency: Consistency,
+    min: Option<Context>,
+    explain: bool,
+) -> Result<Got, Problem> {
+    let Consistency { r, pr, timeout_ms, .. } = consistency;
+    let get = request::Get { key: key.clone(), r, pr, min, explain };
+    Ok(keys::get(service, timeout_ms, get).await?)
+}
+
+pub(crate) async fn answer(service: &Service, write: &Write, put: Put) -> Result<Response<Body>, Problem> {
+    let answered = if write.conditions.is_empty() || put.expect.is_some() {
+        send(service, write, put).await?
+    } else {
+        look_and_send(service, write, put).await?
+    };
+    match answered {
+        Some(response) => Ok(response),
+        None => Ok(unexpected(service, write, Failure::not_applied(Reason::Unexpected).into()).await),
+    }
+}
+
+/// Sends a write to the coordinator. Returns `None` if the key does not meet the condition of the write.
+async fn send(service: &Service, write: &Write, put: Put) -> Result<Option<Response<Body>>, Problem> {
+    let timeout_ms = write.consistency.timeout_ms;
+    match keys::put(service, timeout_ms, put).await {
+        Ok(done) => Ok(Some(written(service, write, &done))),
+        Err(failure) if failure.reason == Reason::Unexpected => Ok(None),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+/// Sends a write whose conditions a coordinator cannot check alone. This function reads the key and checks the
+/// conditions itself. Then it sends the write with the condition that the key has not changed since. If another client
+/// has written the key meanwhile, it begins again.
+async fn look_and_send(
+    service: &Service,
+    write: &Write,
+    put: Put,
+) -> Result<Option<Response<Body>>, Problem> {
+    let consistency = Consistency { r: Some(Level::Quorum), ..write.consistency };
+    for _ in 0..CONDITION_LOOKS_MAX {
+        let got = read(service, &write.key, consistency, None, false).await?;
+        let looks = Looks::of(&got.record, got.now_ms);
+        let holds = write.conditions.matches(looks) && write.conditions.none_matches(looks);
+        if !holds && put.made_in(&got.record).is_none() {
+            return Ok(None);
+        }
+        let put = Put { expect: Some(looks.exactly()), ..put.clone() };
+        if let Some(response) = send(service, write, put).await? {
+            return Ok(Some(response));
+        }
+    }
+    Ok(None)
+}
+
+/// Makes the answer for a condition that does not hold. It has the key's ETag and context, so that the writer can
+/// decide anew.
+async fn unexpected(service: &Service, write: &Write, problem: Problem) -> Response<Body> {
+    let mut response = problem.into_response();
+    // If the key cannot be read, the answer has no ETag and no context.
+    let Ok(mut got) = read(service, &write.key, write.consistency, None, false).await else {
+        return response;
+    };
+    if write.is_write_only {
+        hide_checksums(&mut got.context);
+    }
+    if got.record.view(got.mode, got.now_ms) != View::Missing {
+        let headers = response.headers_mut();
+        output::put(headers, "etag", &output::etag(&got.record));
+        output::put(headers, "gramme-context", &output::token(service, &got.context, &write.key));
+    }
+    response
+}
+
+/// Removes the checksums of the values from a context, since a short value can be guessed from its checksum. The context still
+/// replaces the same values.
+fn hide_checksums(context: &mut Context) {
+    context.requests.clear();
+}
+
+fn written(service: &Service, write: &Write, done: &Done) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    if let Some(number) = done.number {
+        response = number.to_string().into_response();
+    }
+    let headers = response.headers_mut();
+    output::put(headers, "gramme-context", &output::token(service, &done.context, &write.key));
+    output::put(headers, "gramme-siblings", &done.siblings.to_string());
+    output::put_acks(headers, done.acks, done.buffered, &done.explain);
+    // Gives an ETag only if the key has no siblings, since its tag would stand for all of them.
+    if done.siblings == 1 && done.dot.n > 0 {
+        output::put(headers, "etag", &output::etag_of_one(done.dot));
+    }
+    output::put(headers, "gramme-node", &done.coordinator.to_string());
+    output::put(headers, "gramme-request-id", &write.request.to_string());
+    response
+}
+
+fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMap) -> Response<Body> {
+    let now_ms = got.now_ms;
+    let kind = got.record.values(now_ms).find_map(elements_of).map(|elements| elements.kind());
+    let warning = if form == Form::Exact { None } else { exact::replace_with_view(&mut got.record) };
+    let view = got.record.view(got.mode, now_ms);
+    let values = output::shown(&got.record, got.mode, now_ms);
+    // If the key was never written, there is no context to give back.
+    let context = (view != View::Missing).then(|| output::token(service, &got.context, key));
+    let etag = output::etag(&got.record);
+    let status = match values.len() {
+        0 => StatusCode::NOT_FOUND,
+        1 => StatusCode::OK,
+        _ if form == Form::Plain => StatusCode::CONFLICT,
+        _ => StatusCode::OK,
+    };
+    let conditions = match status {
+        StatusCode::OK => Conditions::of_read(asked),
+        StatusCode::CONFLICT => Conditions::of_conflict(asked),
+        _ => Conditions::default(),
+    };
+    let looks = Looks::of(&got.record, now_ms);
+    let plain_json = |sibling| output::sibling_json(sibling, now_ms);
+    let mut response = match (form, &values[..]) {
+        _ if !conditions.matches(looks) => Problem::refused(
+            StatusCode::PRECONDITION_FAILED,
+            "precondition_failed",
+            "the key has other values than If-Match names: read it without a condition",
+        )
+        .response(),
+        _ if !conditions.none_matches(looks) => {
+            let mut response = Response::new(Body::empty());
+            *response.status_mut() = StatusCode::NOT_MODIFIED;
+            response
+        }
+        (Form::Json, _) => output::json_form(&got.record, context.clone(), plain_json, status),
+        (Form::Exact, _) => output::json_form(
+            &got.record,
+            context.clone(),
+            |sibling| ExactSibling::new(sibling, now_ms),
+            status,
+        ),
+        (_, []) => {
+            let deleted = if view == View::Missing {
+                "nothing is stored under this key"
+            } else {
+                "the key was deleted, or has expired"
+            };
+            Problem::refused(status, "not_found", deleted).response()
+        }
+        (_, [value]) => {
+            let mut response = output::one(value, now_ms);
+            if browsers::asks(asked) {
+                browsers::show_value(response.headers_mut(), value.live_value(now_ms).map_or(&[], |v| v));
+            }
+            response
+        }
+        (Form::Plain, _) => output::json_form(&got.record, context.clone(), plain_json, status),
+        (Form::Multipart, values) => output::multipart(values, now_ms, status),
+    };
+    let answered = match values.len() {
+        0 => Answered::NotFound,
+        1 => Answered::Ok,
+        _ => Answered::Siblings,
+    };
+    response.extensions_mut().insert(answered);
+    let headers = response.headers_mut();
+    if let Some(context) = &context {
+        output::put(headers, "gramme-context", context);
+    }
+    if view != View::Missing {
+        output::put(headers, "etag", &etag);
+    }
+    if let Some(kind) = kind {
+        output::put(headers, "gramme-type", kind.name());
+    }
+    if let Some(warning) = warning {
+        output::put(headers, "gramme-warning", warning);
+    }
+    browsers::disarm(headers);
+    output::put(headers, "vary", "accept");
+    output::put(headers, "gramme-siblings", &values.len().to_string());
+    output::put_acks(headers, got.acks, false, &got.explain);
+    output::put(headers, "gramme-node", &service.node().to_string());
+    response
+}
+
+pub(crate) const PREFIX: &str = "/v1/kv/";
+/// The parameter that says what to add to a number.
+pub(crate) const ADD: &str = "add";

@@ -1,0 +1,200 @@
+//! Writes records as HTTP answers: a single value with headers, and several values as JSON or multipart.
+
+use super::attributes;
+use crate::keys::written_at;
+use crate::text::time;
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{BufMut, BytesMut};
+use gramme_core::bucket::Mode;
+use gramme_core::{Key, Record, Sibling, View};
+use gramme_wire::Acks;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// The media type of the JSON form.
+pub(crate) const SIBLINGS_JSON: &str = "application/vnd.gramme.siblings+json";
+
+/// The forms in which a client may ask for a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// A single value as the body; several values as JSON.
+    Plain,
+    Json,
+    /// JSON with each value in the exact form.
+    Exact,
+    /// A single value as the body; several values as parts of one body.
+    Multipart,
+}
+
+impl Form {
+    /// Returns the form that `Accept` asks for.
+    pub(crate) fn of(headers: &HeaderMap) -> Form {
+        let accepts = |media: &str| {
+            let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+            values.flat_map(|value| value.split(',')).any(|part| {
+                part.split(';').next().is_some_and(|part| part.trim().eq_ignore_ascii_case(media))
+            })
+        };
+        if accepts(SIBLINGS_JSON) {
+            Form::Json
+        } else if accepts("multipart/mixed") {
+            Form::Multipart
+        } else {
+            Form::Plain
+        }
+    }
+}
+
+/// Adds a header. A character that a header cannot carry becomes `?`.
+pub(crate) fn put(headers: &mut HeaderMap, name: &'static str, text: &str) {
+    let clean: String =
+        text.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).collect();
+    if let Ok(value) = HeaderValue::from_str(&clean) {
+        headers.append(HeaderName::from_static(name), value);
+    }
+}
+
+/// Adds the headers that say how many nodes answered, and the steps of the request if the client asked for them.
+pub(super) fn put_acks(headers: &mut HeaderMap, acks: Acks, buffered: bool, explain: &[String]) {
+    put(headers, "gramme-acks", &format!("{acks}{}", if buffered { "; buffered" } else { "" }));
+    for line in explain {
+        put(headers, "gramme-explain", line);
+    }
+}
+
+/// Returns a single value as the body, and its properties as headers.
+pub(crate) fn one(sibling: &Sibling, now_ms: u64) -> Response<Body> {
+    let value = sibling.live_value(now_ms).cloned().unwrap_or_default();
+    let mut response = Response::new(Body::from(value));
+    put_facts(response.headers_mut(), sibling);
+    response
+}
+
+fn put_facts(headers: &mut HeaderMap, sibling: &Sibling) {
+    let media = HeaderValue::from_bytes(&sibling.content_type).ok().filter(|value| !value.is_empty());
+    headers
+        .insert(header::CONTENT_TYPE, media.unwrap_or(HeaderValue::from_static("application/octet-stream")));
+    if sibling.stamp.ms() > 0 {
+        put(headers, "last-modified", &time::http_date(sibling.stamp.ms()));
+    }
+    if let Some(at) = sibling.expires_ms() {
+        put(headers, "gramme-expires", &time::iso(at));
+    }
+    attributes::write(headers, &sibling.meta);
+}
+
+/// Returns all siblings of a record as JSON, each in the form that `to_json` gives it.
+pub(super) fn json_form<'r, T: Serialize>(
+    record: &'r Record,
+    context: Option<String>,
+    to_json: impl Fn(&'r Sibling) -> T,
+    status: StatusCode,
+) -> Response<Body> {
+    #[derive(Serialize)]
+    struct Siblings<T> {
+        context: Option<String>,
+        siblings: Vec<T>,
+    }
+    let form = Siblings { context, siblings: record.siblings().iter().map(to_json).collect() };
+    let mut text = serde_json::to_vec_pretty(&form).unwrap_or_default();
+    text.push(b'\n');
+    let mut response = Response::new(Body::from(text));
+    *response.status_mut() = status;
+    put(response.headers_mut(), "content-type", SIBLINGS_JSON);
+    response
+}
+
+/// Returns one sibling as JSON. Its value is `text` if it is UTF-8, or else `base64`. A content type or metadata
+/// that JSON text cannot hold is also given in base64.
+pub(super) fn sibling_json(sibling: &Sibling, now_ms: u64) -> Value {
+    let mut object = json!({ "id": sibling.dot.to_string() });
+    let is_text = |bytes: &[u8]| std::str::from_utf8(bytes).is_ok();
+    if let Some(value) = sibling.live_value(now_ms) {
+        object["content_type"] = String::from_utf8_lossy(&sibling.content_type).into();
+        if !is_text(&sibling.content_type) {
+            object["content_type_base64"] = STANDARD.encode(&sibling.content_type).into();
+        }
+        match std::str::from_utf8(value) {
+            Ok(text) => object["text"] = text.into(),
+            Err(_) => object["base64"] = STANDARD.encode(value).into(),
+        }
+    }
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let meta: serde_json::Map<_, _> =
+        sibling.meta.iter().map(|(name, value)| (text(name), text(value).into())).collect();
+    let has_repeated_names = meta.len() < sibling.meta.len();
+    object["meta"] = meta.into();
+    if has_repeated_names || !sibling.meta.iter().all(|(name, value)| is_text(name) && is_text(value)) {
+        let pairs =
+            sibling.meta.iter().map(|(name, value)| json!([STANDARD.encode(name), STANDARD.encode(value)]));
+        object["meta_base64"] = pairs.collect();
+    }
+    object["time"] = written_at(sibling).into();
+    if let Some(at) = sibling.expires_ms() {
+        object["expires"] = time::iso(at).into();
+    }
+    object["node"] = sibling.author.to_string().into();
+    object["deleted"] = (!sibling.is_live(now_ms)).into();
+    object
+}
+
+pub(crate) fn multipart(values: &[&Sibling], now_ms: u64, status: StatusCode) -> Response<Body> {
+    let boundary = format!("gramme-{:016x}{:016x}", crate::os::random::word(), crate::os::random::word());
+    let mut body = BytesMut::new();
+    for sibling in values {
+        let mut headers = HeaderMap::new();
+        put_facts(&mut headers, sibling);
+        put(&mut headers, "gramme-sibling", &sibling.dot.to_string());
+        put(&mut headers, "gramme-node", &sibling.author.to_string());
+        body.put_slice(format!("--{boundary}\r\n").as_bytes());
+        for (name, value) in &headers {
+            body.put_slice(name.as_str().as_bytes());
+            body.put_slice(b": ");
+            body.put_slice(value.as_bytes());
+            body.put_slice(b"\r\n");
+        }
+        body.put_slice(b"\r\n");
+        body.put_slice(sibling.live_value(now_ms).map_or(&b""[..], |value| value));
+        body.put_slice(b"\r\n");
+    }
+    body.put_slice(format!("--{boundary}--\r\n").as_bytes());
+    let mut response = Response::new(Body::from(body.freeze()));
+    *response.status_mut() = status;
+    put(response.headers_mut(), "content-type", &format!("multipart/mixed; boundary={boundary}"));
+    response
+}
+
+/// Returns the values of a record that a reader sees, which depend on the mode of the bucket.
+pub(crate) fn shown(record: &Record, mode: Mode, now_ms: u64) -> Vec<&Sibling> {
+    match record.view(mode, now_ms) {
+        View::Missing | View::Deleted => Vec::new(),
+        View::One(sibling) => vec![sibling],
+        View::Siblings(values) => values,
+    }
+}
+
+/// Returns the `ETag` of a record.
+pub(crate) fn etag(record: &Record) -> String {
+    format!("\"{:016x}\"", record.tag())
+}
+
+/// Returns the `ETag` of a record that has only the sibling with this dot.
+pub(super) fn etag_of_one(dot: gramme_core::Dot) -> String {
+    format!("\"{:016x}\"", gramme_core::record::tag_of([dot]))
+}
+
+/// Adds `key`, or `key_base64` if the key is not UTF-8.
+pub(crate) fn put_key(object: &mut Value, key: &[u8]) {
+    match std::str::from_utf8(key) {
+        Ok(text) => object["key"] = text.into(),
+        Err(_) => object["key_base64"] = STANDARD.encode(key).into(),
+    }
+}
+
+/// Returns the signed token of a context. It is valid for this key only.
+pub(crate) fn token(service: &crate::service::Service, context: &gramme_core::Context, key: &Key) -> String {
+    context.to_token(key, &service.cluster.secret)
+}

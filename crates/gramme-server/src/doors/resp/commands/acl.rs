@@ -1,0 +1,179 @@
+//! ACL: shows and changes users in the words of Redis. [`rules`] turns its rules into rights and back.
+
+mod rules;
+
+use crate::doors::resp::ShardHandle;
+use crate::doors::resp::dispatch::handlers::ReplyFuture;
+use crate::doors::resp::session::{Session, unknown_subcommand, wrong_number};
+use crate::doors::resp::word;
+use crate::service::user_changes;
+use crate::service::user_changes::Unchanged;
+use crate::telemetry::audit;
+use crate::users::{DEFAULT, tokens};
+use bytes::Bytes;
+use gramme_commands::numbers::integer;
+use gramme_commands::table::{self};
+use gramme_core::gossip::user::{Grant, Right, Scope, User};
+use gramme_wire::resp::Reply;
+
+/// `ACL subcommand [argument...]`.
+pub(crate) fn acl<'a>(
+    session: &'a mut Session,
+    shard: &'a ShardHandle,
+    args: &'a [Bytes],
+) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        let users = &shard.service.cluster.users;
+        match (&*word(&args[1]), &args[2..]) {
+            ("whoami", []) => Reply::Text(session.who().map_or(DEFAULT, |who| who.name()).to_owned()),
+            ("users", []) => {
+                let all = users.all();
+                Reply::texts([DEFAULT].into_iter().chain(all.keys().map(|name| &**name)))
+            }
+            ("list", []) => {
+                let all = users.all();
+                let line = |name: &str, user: &User| {
+                    format!("user {name} {} {}", flags(name, user).join(" "), rules::text(user))
+                };
+                let named = all.values().map(|known| line(&known.name, &known.user));
+                Reply::texts([line(DEFAULT, &default_user(shard))].into_iter().chain(named))
+            }
+            ("getuser", [name]) if name == DEFAULT => described(DEFAULT, &default_user(shard)),
+            ("getuser", [name]) => {
+                let known = std::str::from_utf8(name).ok().and_then(|name| users.get(name));
+                known.map_or(Reply::Null, |known| described(&known.name, &known.user))
+            }
+            ("setuser", [name, rules @ ..]) => set_user(session, shard, name, rules).await,
+            ("deluser", names @ [_, ..]) => remove_users(session, shard, names).await,
+            ("cat", []) => Reply::texts(CATEGORIES),
+            ("cat", [category]) if CATEGORIES.contains(&&*word(category)) => {
+                let category = word(category);
+                Reply::texts(table::all().iter().filter(|it| it.is_of(&category)).map(|it| it.name))
+            }
+            ("cat", [category]) => {
+                Reply::err(format_args!("Unknown category '{}'", String::from_utf8_lossy(category)))
+            }
+            ("genpass", []) => password(256),
+            ("genpass", [bits]) => match integer(bits) {
+                Ok(bits @ 1..=4096) => password(bits as usize),
+                _ => Reply::err(
+                    "ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096",
+                ),
+            },
+            (known, _) if SUBCOMMANDS.contains(&known) => wrong_number(&format!("acl|{known}")),
+            _ => unknown_subcommand("ACL", &args[1]),
+        }
+    })
+}
+
+async fn set_user(session: &Session, shard: &ShardHandle, name: &[u8], rules: &[Bytes]) -> Reply {
+    let name = String::from_utf8_lossy(name).into_owned();
+    let set = user_changes::change(&shard.service, &name, |before| {
+        let user = rules::apply(before.unwrap_or(User { is_off: true, ..User::default() }), rules);
+        user.map(|user| (Some(user), ())).map_err(Unchanged::Declined)
+    });
+    let set = set.await;
+    let shown = audit::shown(&shard.service.cluster.users, &name, set.is_ok());
+    told(session, &format!("ACL SETUSER {shown}{}", rules::without_secrets(rules)), set.is_ok());
+    match set {
+        Ok(()) => Reply::Ok,
+        Err(why) => refused(why),
+    }
+}
+
+async fn remove_users(session: &Session, shard: &ShardHandle, names: &[Bytes]) -> Reply {
+    let mut removed = 0;
+    for name in names {
+        let name = String::from_utf8_lossy(name);
+        if name == DEFAULT {
+            return Reply::err("The 'default' user cannot be removed");
+        }
+        let is_there =
+            user_changes::change(&shard.service, &name, |before| Ok((None, before.is_some()))).await;
+        let shown = audit::shown(&shard.service.cluster.users, &name, matches!(is_there, Ok(true)));
+        told(session, &format!("ACL DELUSER {shown}"), is_there.is_ok());
+        match is_there {
+            Ok(is_there) => removed += i64::from(is_there),
+            Err(why) => return refused(why),
+        }
+    }
+    Reply::Integer(removed)
+}
+
+/// Writes an order into the audit log.
+fn told(session: &Session, what: &str, is_done: bool) {
+    let who = session.who().map_or(DEFAULT, |who| who.name());
+    audit::log(who, session.listed.client().address, what, if is_done { "done" } else { "refused" });
+}
+
+fn refused(why: Unchanged) -> Reply {
+    match why {
+        Unchanged::Declined(why) | Unchanged::Unknown(why) => Reply::err(why),
+        Unchanged::Failed(failure) => Reply::Failed(failure),
+    }
+}
+
+/// Returns the user that a client has without a name: the one for `security.token`, or anybody while the cluster is
+/// open.
+fn default_user(shard: &ShardHandle) -> User {
+    let service = &shard.service;
+    let grants = [Grant { right: Right::Admin, scope: Scope::Everything }].into();
+    let is_off = service.token.is_none() && service.cluster.users.stranger(None).is_none();
+    let tokens = service.token.iter().map(|token| tokens::hash(token.reveal().as_bytes())).collect();
+    User { is_off, tokens, grants }
+}
+
+/// Returns whether a user may enter, and whether anybody may under this name. A named user without a password cannot.
+fn flags(name: &str, user: &User) -> Vec<&'static str> {
+    match user.is_off {
+        true => vec!["off"],
+        false if name == DEFAULT && user.tokens.is_empty() => vec!["on", "nopass"],
+        false => vec!["on"],
+    }
+}
+
+fn described(name: &str, user: &User) -> Reply {
+    let text = |text: String| Reply::Text(text);
+    let rules = rules::Rules::of(user);
+    let flags = flags(name, user);
+    let pair = |name: &str, value: Reply| (Reply::Text(name.to_owned()), value);
+    Reply::Map(vec![
+        pair("flags", Reply::Set(flags.into_iter().map(|flag| text(flag.to_owned())).collect())),
+        pair("passwords", Reply::texts(user.tokens.iter().map(|hash| tokens::hex(hash)))),
+        pair("commands", text(rules.commands())),
+        pair("keys", text(rules.keys())),
+        pair("channels", text(String::new())),
+        pair("selectors", Reply::Array(Vec::new())),
+    ])
+}
+
+/// `ACL GENPASS`: returns as many random bits as hexadecimal digits.
+fn password(bits: usize) -> Reply {
+    let digits = bits.div_ceil(4);
+    let mut random = vec![0; digits.div_ceil(2)];
+    getrandom::fill(&mut random)
+        .expect("the operating system gives random numbers; without them no password would be safe to make");
+    let mut text = tokens::hex(&random);
+    text.truncate(digits);
+    Reply::Text(text)
+}
+
+const SUBCOMMANDS: [&str; 8] = ["whoami", "users", "list", "getuser", "setuser", "deluser", "cat", "genpass"];
+const CATEGORIES: [&str; 16] = [
+    "read",
+    "write",
+    "fast",
+    "slow",
+    "keyspace",
+    "string",
+    "bitmap",
+    "hyperloglog",
+    "hash",
+    "set",
+    "sortedset",
+    "list",
+    "stream",
+    "connection",
+    "transaction",
+    "pubsub",
+];

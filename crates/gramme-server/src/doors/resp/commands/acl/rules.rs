@@ -1,0 +1,398 @@
+//! Turns the rules of Redis into rights, and back. Redis keeps commands and keys apart: a user may run these commands,
+//! on those keys. A right here joins the two. So each rule must have an effect together with the others; a rule that
+//! has none would be forgotten, and is refused.
+//!
+//! A pattern of keys is one of the bucket `default`, which is database 0. Redis has no word for the keys of other
+//! buckets: they stand in parentheses, as a right names them. So `~(carts/u4)*` are the keys of `carts` that begin with
+//! `u4`. [`apply`] understands all that [`text`] writes.
+
+use crate::doors::resp::conn::permissions::CHANNELS;
+use crate::keys::databases;
+use crate::users::grants;
+use crate::users::tokens::{self, PASSWORD_BYTES_MIN};
+use bytes::Bytes;
+use gramme_core::gossip::user::{Grant, Right, Scope, User};
+use std::collections::BTreeSet;
+
+/// The rules of a user about commands and keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Rules {
+    /// Whether the user may run all commands, also those that need an administrator.
+    all: bool,
+    read: bool,
+    write: bool,
+    metrics: bool,
+    /// Keys, each with whether they may be read and written.
+    keys: Vec<(Scope, bool, bool)>,
+}
+
+impl Rules {
+    pub(super) fn of(user: &User) -> Rules {
+        let mut rules = Rules::default();
+        for Grant { right, scope } in &user.grants {
+            match right {
+                Right::Admin => rules.all = true,
+                Right::Metrics => rules.metrics = true,
+                Right::Read => rules.add_keys(scope.clone(), true, false),
+                Right::Write => rules.add_keys(scope.clone(), false, true),
+            }
+        }
+        if rules.all {
+            rules.keys = vec![(Scope::Everything, true, true)];
+        }
+        rules.read = rules.keys.iter().any(|(_, read, _)| *read);
+        rules.write = rules.keys.iter().any(|(_, _, write)| *write);
+        rules
+    }
+
+    fn add_keys(&mut self, scope: Scope, read: bool, write: bool) {
+        match self.keys.iter_mut().find(|(known, ..)| *known == scope) {
+            Some((_, may_read, may_write)) => {
+                (*may_read, *may_write) = (*may_read | read, *may_write | write)
+            }
+            None => self.keys.push((scope, read, write)),
+        }
+    }
+
+    /// Returns the rights that these rules give, or one sentence that says why they cannot be kept.
+    fn grants(&self) -> Result<BTreeSet<Grant>, String> {
+        let everything = || Scope::Everything;
+        let mut keys = self.keys.iter().filter(|(scope, ..)| !self.all || !is_of_channels(scope));
+        let is_limited = keys.any(|(scope, read, write)| *scope != everything() || !read || !write);
+        if self.all {
+            return match self.keys.is_empty() || is_limited {
+                false => Ok([Grant { right: Right::Admin, scope: everything() }].into()),
+                true => Err("+@all includes orders to the whole cluster, and needs all keys: use +@read +@write for some keys, or allkeys for an administrator".to_owned()),
+            };
+        }
+        let mut grants = BTreeSet::new();
+        for (scope, read, write) in &self.keys {
+            let (read, write) = (*read && self.read, *write && self.write);
+            if !read && !write {
+                return Err("keys without a command for them mean nothing here: name both in one ACL SETUSER, such as ~app:* +@read +@write".to_owned());
+            }
+            grants.extend(read.then(|| Grant { right: Right::Read, scope: scope.clone() }));
+            grants.extend(write.then(|| Grant { right: Right::Write, scope: scope.clone() }));
+        }
+        for (has, right) in [(self.read, Right::Read), (self.write, Right::Write)] {
+            if has && grants.iter().all(|grant| grant.right != right) {
+                return Err(format!(
+                    "+@{} without keys for it means nothing here: name both in one ACL SETUSER, such as ~app:* +@{}",
+                    right.as_str(),
+                    right.as_str()
+                ));
+            }
+        }
+        grants.extend(self.metrics.then(|| Grant { right: Right::Metrics, scope: everything() }));
+        Ok(grants)
+    }
+
+    pub(super) fn commands(&self) -> String {
+        if self.all {
+            return "+@all".to_owned();
+        }
+        let words = [(self.read, " +@read"), (self.write, " +@write"), (self.metrics, " +@metrics")];
+        let words = words.into_iter().filter_map(|(has, word)| has.then_some(word));
+        format!("-@all{}", words.collect::<String>())
+    }
+
+    pub(super) fn keys(&self) -> String {
+        let rule = |(scope, read, write): &(Scope, bool, bool)| {
+            let sign = match (read, write) {
+                (true, true) => "~",
+                (true, false) => "%R~",
+                _ => "%W~",
+            };
+            format!("{sign}{}*", pattern(scope))
+        };
+        self.keys.iter().map(rule).collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Writes these keys as a pattern without the star at its end; [`keys`] reads it back.
+fn pattern(scope: &Scope) -> String {
+    if let Scope::Keys(bucket, prefix) = scope
+        && let Ok(plain) = std::str::from_utf8(prefix)
+        && bucket == databases::BUCKETS[0]
+        && !plain.starts_with('(')
+        && !plain.contains(|c: char| c.is_whitespace() || c.is_control() || GLOB.contains(c))
+    {
+        return plain.to_owned();
+    }
+    let right = grants::text(&Grant { right: Right::Read, scope: scope.clone() });
+    right.split_once(':').map(|(_, keys)| format!("({keys})")).unwrap_or_default()
+}
+
+/// Writes the passwords and rights of a user as rules.
+pub(super) fn text(user: &User) -> String {
+    let rules = Rules::of(user);
+    let tokens = user.tokens.iter().map(|hash| format!("#{}", tokens::hex(hash)));
+    let all = tokens.chain([rules.keys(), rules.commands()]);
+    all.filter(|rule| !rule.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+/// Returns rules for the audit log, each after a space. It leaves out passwords and their hashes, and also every word
+/// that is no rule, since that may be a password whose sign was forgotten.
+pub(super) fn without_secrets(given: &[Bytes]) -> String {
+    let rules = given.iter().map(|rule| String::from_utf8_lossy(rule));
+    let shown = rules.filter(|rule| {
+        rule.starts_with(['~', '%', '&', '+', '-']) || WORDS.contains(&&*rule.to_ascii_lowercase())
+    });
+    let mut text: String = shown.map(|rule| format!(" {rule}")).collect();
+    if text.len() > LOGGED_BYTES_MAX {
+        text.truncate(text.floor_char_boundary(LOGGED_BYTES_MAX));
+        text.push_str("...");
+    }
+    text
+}
+
+/// Applies rules to a user, in their order. The error is one sentence.
+pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
+    let mut rules = Rules::of(&user);
+    let before = rules.clone();
+    for rule in given {
+        match &*String::from_utf8_lossy(rule).to_ascii_lowercase() {
+            "on" => user.is_off = false,
+            "off" => user.is_off = true,
+            "resetpass" => user.tokens.clear(),
+            "reset" => (user, rules) = (User { is_off: true, ..User::default() }, Rules::default()),
+            "nopass" => {
+                return Err("nopass would let anybody in under this name: give the user a password, such as one of ACL GENPASS".to_owned());
+            }
+            "allkeys" | "~*" => rules.add_keys(Scope::Everything, true, true),
+            "resetkeys" => rules.keys.clear(),
+            "allcommands" | "+@all" => (rules.all, rules.read, rules.write) = (true, true, true),
+            "nocommands" | "-@all" => {
+                (rules.all, rules.read, rules.write, rules.metrics) = (false, false, false, false);
+            }
+            "+@read" => rules.read = true,
+            "+@write" => rules.write = true,
+            "+@metrics" => rules.metrics = true,
+            "-@read" if !rules.all => rules.read = false,
+            "-@write" if !rules.all => rules.write = false,
+            "-@metrics" if !rules.all => rules.metrics = false,
+            "allchannels" => rules.add_keys(channels(b"*")?, true, true),
+            "resetchannels" => rules.keys.retain(|(scope, ..)| !is_of_channels(scope)),
+            _ => match &rule[..] {
+                [b'>', password @ ..] if password.len() < PASSWORD_BYTES_MIN => {
+                    return Err(format!(
+                        "a password needs at least {PASSWORD_BYTES_MIN} characters, because it is stored with a fast hash that protects random ones only: take one from ACL GENPASS"
+                    ));
+                }
+                [b'>', password @ ..] => _ = user.tokens.insert(tokens::hash(password)),
+                [b'<', password @ ..] if user.tokens.remove(&tokens::hash(password)) => {}
+                [b'#', hash @ ..] => match tokens::unhex(hash) {
+                    Some(hash) => _ = user.tokens.insert(hash),
+                    None => return Err("a password hash must have exactly 64 hexadecimal digits".to_owned()),
+                },
+                [b'!', hash @ ..] if tokens::unhex(hash).is_some_and(|hash| user.tokens.remove(&hash)) => {}
+                [b'<' | b'!', ..] => return Err("the user has no such password".to_owned()),
+                [b'&', pattern @ ..] => rules.add_keys(channels(pattern)?, true, true),
+                [b'~', pattern @ ..] => rules.add_keys(keys(pattern)?, true, true),
+                [b'%', access @ ..] => {
+                    let end = access.iter().position(|byte| *byte == b'~').ok_or_else(|| unknown(rule))?;
+                    let (read, write) = match &access[..end].to_ascii_uppercase()[..] {
+                        b"R" => (true, false),
+                        b"W" => (false, true),
+                        b"RW" | b"WR" => (true, true),
+                        _ => return Err(unknown(rule)),
+                    };
+                    rules.add_keys(keys(&access[end + 1..])?, read, write);
+                }
+                _ => return Err(unknown(rule)),
+            },
+        }
+    }
+    if rules != before {
+        user.grants = rules.grants()?;
+    }
+    Ok(user)
+}
+
+/// Reads a pattern of channels.
+fn channels(pattern: &[u8]) -> Result<Scope, String> {
+    match pattern {
+        b"*" => Ok(Scope::Bucket(CHANNELS.to_owned())),
+        [prefix @ .., b'*'] if !prefix.iter().any(|byte| GLOB.as_bytes().contains(byte)) => {
+            Ok(Scope::Keys(CHANNELS.to_owned(), Bytes::copy_from_slice(prefix)))
+        }
+        _ => Err(format!(
+            "rights are for channels that begin alike, and the pattern {} means others: write it as PREFIX*",
+            String::from_utf8_lossy(pattern)
+        )),
+    }
+}
+
+fn is_of_channels(scope: &Scope) -> bool {
+    matches!(scope, Scope::Bucket(bucket) | Scope::Keys(bucket, _) if bucket == CHANNELS)
+}
+
+fn keys(pattern: &[u8]) -> Result<Scope, String> {
+    match pattern {
+        b"*" => Ok(Scope::Everything),
+        [b'(', named @ .., b')', b'*'] => {
+            let right = format!("{}:{}", Right::Read.as_str(), String::from_utf8_lossy(named));
+            grants::parse(&right).map(|grant| grant.scope)
+        }
+        [b'(', ..] => Err(format!(
+            "a pattern that begins with a parenthesis names a bucket, and {} does not: write it as (BUCKET)* or (BUCKET/PREFIX)*",
+            String::from_utf8_lossy(pattern)
+        )),
+        [prefix @ .., b'*'] if !prefix.iter().any(|byte| GLOB.as_bytes().contains(byte)) => {
+            Ok(Scope::Keys(databases::BUCKETS[0].to_owned(), Bytes::copy_from_slice(prefix)))
+        }
+        _ => Err(format!(
+            "rights are for keys that begin alike, and the pattern {} means others: write it as PREFIX*",
+            String::from_utf8_lossy(pattern)
+        )),
+    }
+}
+
+fn unknown(rule: &[u8]) -> String {
+    format!(
+        "the rule '{}' is not known here: use on, off, >PASSWORD, #HASH, ~PREFIX*, %R~PREFIX*, %W~PREFIX*, allkeys, &PREFIX*, allchannels, +@read, +@write, +@all, and reset, resetkeys, resetpass or -@all to begin anew",
+        String::from_utf8_lossy(&rule[..rule.len().min(SHOWN_BYTES_MAX)])
+    )
+}
+
+/// The characters that mean something else than themselves in a pattern.
+const GLOB: &str = "*?[\\";
+const WORDS: [&str; 11] = [
+    "on",
+    "off",
+    "reset",
+    "resetpass",
+    "nopass",
+    "allkeys",
+    "resetkeys",
+    "allcommands",
+    "nocommands",
+    "allchannels",
+    "resetchannels",
+];
+/// How many bytes of a rule an error repeats.
+const SHOWN_BYTES_MAX: usize = 64;
+/// How many bytes of rules the audit log has.
+const LOGGED_BYTES_MAX: usize = 1 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::damaged::samples;
+
+    const PASSWORD: &str = ">a-password-from-a-generator";
+
+    fn set(before: &User, rules: &str) -> Result<User, String> {
+        let rules: Vec<Bytes> =
+            rules.split(' ').map(|rule| Bytes::copy_from_slice(rule.as_bytes())).collect();
+        apply(before.clone(), &rules)
+    }
+
+    fn rights(user: &User) -> Vec<String> {
+        user.grants.iter().map(crate::users::grants::text).collect()
+    }
+
+    #[test]
+    fn rules_become_rights_and_are_shown_as_rules() {
+        for (rules, expected, shown) in [
+            (
+                "~app:* +@read +@write",
+                &["read:default/app:", "write:default/app:"][..],
+                "~app:* -@all +@read +@write",
+            ),
+            (
+                "%R~a* %W~b* +@read +@write",
+                &["read:default/a", "write:default/b"],
+                "%R~a* %W~b* -@all +@read +@write",
+            ),
+            ("~a* +@read", &["read:default/a"], "%R~a* -@all +@read"),
+            ("allkeys +@read", &["read"], "%R~* -@all +@read"),
+            ("~* &* +@all", &["admin"], "~* +@all"),
+        ] {
+            let user = set(&User::default(), &format!("on {PASSWORD} {rules}")).expect(rules);
+            assert_eq!(rights(&user), expected, "{rules}");
+            assert!(text(&user).ends_with(shown), "{}", text(&user));
+            let again = set(&user, rules).expect("the same once more");
+            assert_eq!(again, user, "{rules}");
+        }
+    }
+
+    #[test]
+    fn rules_that_were_shown_give_another_user_the_same_rights() {
+        for rights in [
+            &["read:carts"][..],
+            &["read:carts/u4", "write:carts/u4", "write:logs", "metrics"],
+            &["read:default", "write:default/app:"],
+            &["read", "write:default/(a)"],
+            &["read:default/a%20b", "read:b/x*y)z", "read:b/%FF%25"],
+            &["metrics"],
+            &["admin"],
+            &[],
+        ] {
+            let grants = rights.iter().map(|right| grants::parse(right).expect(right)).collect();
+            let user = User { grants, tokens: [tokens::hash(b"x")].into(), ..User::default() };
+            let shown = text(&user);
+            assert_eq!(set(&User::default(), &shown).as_ref(), Ok(&user), "{shown}");
+        }
+        let refusal = set(&User::default(), "~(carts)u4* +@read").expect_err("no such pattern");
+        assert!(refusal.contains("(BUCKET/PREFIX)*"), "{refusal}");
+    }
+
+    #[test]
+    fn the_audit_log_gets_the_rules_without_anything_that_may_be_a_password() {
+        let given = format!("on {PASSWORD} <old #ab !cd forgot-the-sign ~app:* %R~(carts)* +@read RESETKEYS");
+        let given: Vec<Bytes> =
+            given.split(' ').map(|rule| Bytes::copy_from_slice(rule.as_bytes())).collect();
+        assert_eq!(without_secrets(&given), " on ~app:* %R~(carts)* +@read RESETKEYS");
+        let long = vec![Bytes::from("~é".repeat(400)); 9];
+        assert!(without_secrets(&long).len() <= LOGGED_BYTES_MAX + 3);
+    }
+
+    #[test]
+    fn what_cannot_be_kept_exactly_is_refused_in_one_sentence() {
+        let reader = set(&User::default(), "~a* +@read").expect("a reader");
+        for (before, rules, why) in [
+            (&User::default(), "nopass", "let anybody in"),
+            (&User::default(), ">short", "ACL GENPASS"),
+            (&User::default(), "~app:*", "without a command"),
+            (&User::default(), "+@read", "without keys"),
+            (&User::default(), "~app:* +@all", "use +@read +@write for some keys"),
+            (&User::default(), "~a*b +@read", "begin alike"),
+            (&User::default(), "~a* +get", "'+get' is not known"),
+            (&reader, "+@write", "without keys"),
+            (&reader, "<never-had-this-password", "no such password"),
+        ] {
+            let refusal = set(before, rules).expect_err(rules);
+            assert!(refusal.contains(why), "{rules}: {refusal}");
+        }
+    }
+
+    #[test]
+    fn passwords_come_and_go_and_are_those_of_redis() {
+        let both =
+            set(&User::default(), &format!("on {PASSWORD} #{}", "ab".repeat(32))).expect("two passwords");
+        assert_eq!(both.tokens.len(), 2);
+        let one = set(&both, &PASSWORD.replace('>', "<")).expect("one is removed");
+        assert_eq!(one.tokens.iter().map(|hash| tokens::hex(hash)).collect::<Vec<_>>(), ["ab".repeat(32)]);
+        let none = set(&one, "reset").expect("everything is removed");
+        assert_eq!(none, User { is_off: true, ..User::default() });
+    }
+    #[test]
+    fn damaged_rules_are_refused_or_give_rights_that_can_be_shown() {
+        let valid = [
+            format!("on {PASSWORD} ~app:* +@read +@write"),
+            format!("reset #{} %R~(carts/u4%FF)* %W~b* +@read +@write +@metrics", "ab".repeat(32)),
+            "off resetpass allkeys &* +@all".to_owned(),
+        ];
+        let words: [&[u8]; 12] =
+            [b" ", b"~", b"*", b"%", b"(", b")*", b"/", b"<", b"!", b"-@all", b"resetkeys", b"\xff"];
+        samples(&valid.map(String::into_bytes), &words).damage(|input| {
+            let rules: Vec<Bytes> = input.split(|byte| *byte == b' ').map(Bytes::copy_from_slice).collect();
+            without_secrets(&rules);
+            let Ok(user) = apply(User::default(), &rules) else { return false };
+            let again = set(&User::default(), &text(&user)).expect("rules that were shown");
+            assert_eq!((again.tokens, again.grants), (user.tokens, user.grants));
+            true
+        });
+    }
+}

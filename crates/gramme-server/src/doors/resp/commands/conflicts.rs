@@ -1,0 +1,116 @@
+//! GRAMME.CONFLICTS: finds the keys of a bucket that have several values. It goes through the bucket step by step, as
+//! SCAN does.
+
+use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::word;
+use crate::keys::{Cursor, Listing, Turn};
+use crate::service::Service;
+use crate::text::options;
+use bytes::Bytes;
+use gramme_commands::glob::{self, Pattern};
+use gramme_core::View;
+use gramme_core::limits::LIST_PAGE_KEYS_MAX;
+use gramme_node::request::Listed;
+use gramme_wire::Failure;
+use gramme_wire::resp::Reply;
+
+/// Answers `GRAMME.CONFLICTS cursor [BUCKET b] [MATCH pattern] [COUNT n]` with the next cursor, and with keys and the
+/// number of values of each.
+pub(crate) async fn run(service: &Service, scope: Scope, args: &[Bytes]) -> Reply {
+    let mut search = match Search::read(service, scope.bucket(), args) {
+        Ok(search) => search,
+        Err(refusal) => return refusal,
+    };
+    let mut turn = Turn::begin();
+    let mut found = Vec::new();
+    let mut looked_at = 0;
+    // A call also ends after PAGES_MAX pages. In a small bucket most partitions are empty, and a call that only counted
+    // keys would look into all.
+    for _ in 0..PAGES_MAX {
+        let Some(at) = search.next.take() else { break };
+        let listed = match search.page(service, scope, &at).await {
+            Ok(listed) => listed,
+            Err(failure) => return Reply::Failed(failure),
+        };
+        looked_at += listed.entries.len();
+        for (key, record) in &listed.entries {
+            if let View::Siblings(values) = record.view(listed.mode, listed.now_ms)
+                && search.pattern.matches(key)
+            {
+                found
+                    .push(Reply::Array(vec![Reply::Value(key.clone()), Reply::Integer(values.len() as i64)]));
+            }
+            turn.step().await;
+        }
+        search.next = at.behind(listed.next_after, service.partitions());
+        if looked_at >= search.count {
+            break;
+        }
+    }
+    // As with SCAN, the cursor after the last key is 0.
+    let cursor = search.next.map_or("0".to_owned(), |next| next.text());
+    Reply::Array(vec![Reply::Text(cursor), Reply::Array(found)])
+}
+
+struct Search {
+    bucket: String,
+    pattern: Pattern,
+    /// The beginning that all keys have which match the pattern.
+    prefix: Bytes,
+    /// A call ends after it has looked at this many keys.
+    count: usize,
+    /// The cursor from which the search continues; `None` at the end.
+    next: Option<Cursor>,
+}
+
+impl Search {
+    fn read(service: &Service, bucket: &str, args: &[Bytes]) -> Result<Search, Reply> {
+        let mut search = Search {
+            bucket: bucket.to_owned(),
+            pattern: Pattern::read(b"*")?,
+            prefix: Bytes::new(),
+            count: LIST_PAGE_KEYS_MAX,
+            next: Some(Cursor::read(&args[1], service.partitions()).ok_or_else(|| Reply::err(BAD_CURSOR))?),
+        };
+        for pair in args[2..].chunks(2) {
+            let name = String::from_utf8_lossy(&pair[0]).to_ascii_uppercase();
+            if !OPTIONS.contains(&&*name) {
+                return Err(Reply::err(options::unknown("option of GRAMME.CONFLICTS", &name, &OPTIONS)));
+            }
+            let Some(value) = pair.get(1) else {
+                return Err(Reply::err(format_args!(
+                    "the option {name} of GRAMME.CONFLICTS lacks its value"
+                )));
+            };
+            match &*name {
+                "BUCKET" => search.bucket = String::from_utf8_lossy(value).into_owned(),
+                "MATCH" => {
+                    let pattern = glob::plain(value);
+                    search.pattern = Pattern::read(&pattern)?;
+                    search.prefix = Bytes::copy_from_slice(glob::prefix(&pattern));
+                }
+                _ => {
+                    search.count = word(value).parse().ok().filter(|&count| count > 0).ok_or_else(|| {
+                        Reply::err(format_args!(
+                            "COUNT is {:?}: write a number of keys from 1",
+                            String::from_utf8_lossy(value)
+                        ))
+                    })?;
+                }
+            }
+        }
+        gramme_core::id::check_bucket(&search.bucket).map_err(Reply::err)?;
+        Ok(search)
+    }
+
+    async fn page(&self, service: &Service, scope: Scope, at: &Cursor) -> Result<Listed, Box<Failure>> {
+        let all = Listing::of(&self.bucket);
+        let listing = Listing { prefix: &self.prefix, keys_max: self.count, r: scope.r, ..all };
+        listing.page(service, at.partition, at.after.clone()).await
+    }
+}
+
+const OPTIONS: [&str; 3] = ["BUCKET", "MATCH", "COUNT"];
+const BAD_CURSOR: &str = "invalid cursor: begin with 0, and go on with the cursor that the last answer gave";
+/// How many pages one call reads.
+const PAGES_MAX: usize = 64;

@@ -1,0 +1,53 @@
+//! FLUSHDB and FLUSHALL: empty databases key by key, so a large one takes a while.
+
+use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::{ShardHandle, word};
+use crate::keys::{buckets, databases};
+use crate::service::of_several;
+use bytes::Bytes;
+use gramme_core::limits::DATABASES;
+use gramme_wire::Failure;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::Receipt;
+use std::cell::Cell;
+
+/// `FLUSHDB [ASYNC | SYNC]`.
+pub(crate) async fn flushdb(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> Reply {
+    flush(shard, scope.database..scope.database + 1, args).await
+}
+
+/// `FLUSHALL [ASYNC | SYNC]`.
+pub(crate) async fn flushall(shard: &ShardHandle, args: &[Bytes]) -> Reply {
+    flush(shard, 0..DATABASES, args).await
+}
+
+async fn flush(shard: &ShardHandle, databases: std::ops::Range<usize>, args: &[Bytes]) -> Reply {
+    if !matches!(args, [_]) && !matches!(args, [_, how] if matches!(&*word(how), "async" | "sync")) {
+        return Reply::err("syntax error");
+    }
+    let deleted = Cell::new(0);
+    for number in databases {
+        if let Err(failure) = clear(shard, number, &deleted).await {
+            return match deleted.get() {
+                // Other partitions may have been in the middle of it.
+                0 => Reply::Failed(of_several(failure, true)),
+                keys => Reply::err(format_args!(
+                    "{keys} keys were deleted and others were not, so send it again: {failure} (outcome=maybe_applied)"
+                )),
+            };
+        }
+    }
+    Reply::Ok
+}
+
+async fn clear(shard: &ShardHandle, number: usize, deleted: &Cell<usize>) -> Result<(), Box<Failure>> {
+    let service = &*shard.service;
+    let note = |receipts: Vec<Receipt>| {
+        deleted.set(deleted.get() + receipts.len());
+        shard.note_receipts(receipts);
+    };
+    if number == 0 || databases::is_open(service, number).await? {
+        buckets::clear(service, databases::BUCKETS[number], &note).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! PUBLISH, SPUBLISH and PUBSUB: commands about the subscribers of all nodes.
+
+use crate::doors::resp::session::{unknown_subcommand, wrong_number};
+use crate::doors::resp::{ShardHandle, word};
+use crate::peers::sentinel_events;
+use bytes::Bytes;
+use gramme_wire::pubsub::Subject;
+use gramme_wire::resp::Reply;
+
+/// `PUBLISH channel message` and `SPUBLISH channel message`.
+pub(crate) struct Publish {
+    subject: Subject,
+    channel: Bytes,
+    message: Bytes,
+}
+
+impl Publish {
+    pub(crate) fn parse(args: &[Bytes]) -> Result<Publish, Reply> {
+        if sentinel_events::is_reserved(&args[1]) {
+            return Err(Reply::err(
+                "clients take messages of this channel for news of a sentinel, so nobody can publish there: choose another name",
+            ));
+        }
+        let is_of_slot = args[0].eq_ignore_ascii_case(b"spublish");
+        let subject = if is_of_slot { Subject::ShardChannel } else { Subject::Channel };
+        Ok(Publish { subject, channel: args[1].clone(), message: args[2].clone() })
+    }
+
+    /// Sends the message before it waits for anything, so that messages which run together stay in order.
+    pub(crate) async fn run(&self, shard: &ShardHandle) -> Reply {
+        Reply::Integer(shard.relay.publish(self.subject, &self.channel, &self.message).await as i64)
+    }
+}
+
+/// `PUBSUB question [argument...]`.
+pub(crate) async fn pubsub(shard: &ShardHandle, args: &[Bytes]) -> Reply {
+    let relay = &shard.relay;
+    let question = &*word(&args[1]);
+    let subject = if question.starts_with("shard") { Subject::ShardChannel } else { Subject::Channel };
+    match (question, &args[2..]) {
+        ("channels" | "shardchannels", pattern @ ([] | [_])) => {
+            let pattern = pattern.first().cloned().unwrap_or(Bytes::from_static(b"*"));
+            let names = relay.list(subject, pattern).await;
+            Reply::values(names.into_keys())
+        }
+        ("numsub" | "shardnumsub", names) => {
+            let counts = relay.count(subject, names).await;
+            let pair = |name: &Bytes| {
+                let count = counts.get(name).copied().unwrap_or_default();
+                [Reply::Value(name.clone()), Reply::Integer(count as i64)]
+            };
+            Reply::Array(names.iter().flat_map(pair).collect())
+        }
+        ("numpat", []) => {
+            let patterns = relay.list(Subject::Pattern, Bytes::from_static(b"*")).await;
+            Reply::Integer(patterns.len() as i64)
+        }
+        ("channels" | "shardchannels" | "numpat", _) => wrong_number(&format!("pubsub|{question}")),
+        _ => unknown_subcommand("PUBSUB", &args[1]),
+    }
+}

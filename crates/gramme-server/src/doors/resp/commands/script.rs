@@ -1,0 +1,122 @@
+//! Finds the script of EVAL and EVALSHA, and runs the command SCRIPT.
+
+mod queries;
+
+use crate::doors::resp::dispatch::handlers::ReplyFuture;
+use crate::doors::resp::session::{Session, unknown_subcommand, wrong_number};
+use crate::doors::resp::{ShardHandle, word};
+use crate::os::script_timer;
+use crate::service::Service;
+use bytes::Bytes;
+use gramme_commands::script::{self, Text};
+use gramme_commands::table::Entry;
+use gramme_core::gossip::user::Right;
+use gramme_core::limits::{REQUEST_MS, SCRIPT_MS, SHARD_SCRIPT_MS};
+use gramme_wire::resp::Reply;
+pub(in crate::doors::resp) use queries::answer as answer_query;
+use std::time::{Duration, Instant};
+
+/// Finds the script of `EVAL script numkeys key... arg...` or one of its kin.
+pub(crate) fn text_of(entry: &Entry, args: &[Bytes], service: &Service) -> Result<Text, Reply> {
+    script::keys_among(args)?;
+    let scripts = &service.cluster.scripts;
+    if entry.name.starts_with("evalsha") {
+        let unknown = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
+        return scripts.find(&word(&args[1])).ok_or_else(unknown);
+    }
+    let text = Text::new(args[1].clone());
+    scripts.keep(&text);
+    Ok(text)
+}
+
+/// Returns whether this is an EVALSHA of a script that this node lacks.
+pub(crate) fn is_lacking(service: &Service, args: &[Bytes]) -> bool {
+    let is_evalsha = args[0].get(..7).is_some_and(|start| start.eq_ignore_ascii_case(b"evalsha"));
+    is_evalsha && args.get(1).is_some_and(|name| service.cluster.scripts.find(&word(name)).is_none())
+}
+
+/// Asks the other nodes for those of these scripts that this one lacks.
+pub(crate) async fn fetch(shard: &ShardHandle, names: &[Bytes]) {
+    let service = &shard.service;
+    let lacking = |names: &[Bytes]| -> Vec<Bytes> {
+        let names = names.iter().filter(|name| name.len() == NAME_BYTES).map(word);
+        names.filter(|name| service.cluster.scripts.find(name).is_none()).map(Bytes::from).collect()
+    };
+    // A node that has just started may not have met the others yet.
+    let deadline = Instant::now() + Duration::from_millis(REQUEST_MS);
+    while Instant::now() < deadline && service.redis.waits_for(service).await.is_some() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    for names in names.chunks(NAMES_PER_QUESTION) {
+        let mut wanted = lacking(names);
+        while !wanted.is_empty() {
+            shard.relay.fetch_scripts(wanted.clone()).await;
+            // An answer leaves scripts out if they are large together.
+            let before = std::mem::replace(&mut wanted, lacking(names)).len();
+            if wanted.len() >= before {
+                break;
+            }
+        }
+    }
+}
+
+/// `SCRIPT LOAD`, `EXISTS`, `FLUSH` and `KILL`.
+pub(crate) fn script<'a>(
+    session: &'a mut Session,
+    shard: &'a ShardHandle,
+    args: &'a [Bytes],
+) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        match (&*word(&args[1]), &args[2..]) {
+            ("load", [source]) => load(shard, Text::new(source.clone())).await,
+            ("exists", names @ [_, ..]) => {
+                fetch(shard, names).await;
+                let exists = |name| shard.service.cluster.scripts.find(&word(name)).is_some();
+                Reply::Array(names.iter().map(|name| Reply::Integer(exists(name).into())).collect())
+            }
+            ("flush", []) => flush(session, shard).await,
+            ("flush", [mode]) if matches!(&*word(mode), "sync" | "async") => flush(session, shard).await,
+            ("flush", _) => Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option"),
+            ("kill", []) => Reply::Error("NOTBUSY No scripts in execution right now.".into()),
+            (name @ ("load" | "exists" | "kill"), _) => wrong_number(&format!("script|{name}")),
+            _ => unknown_subcommand("SCRIPT", &args[1]),
+        }
+    })
+}
+
+async fn load(shard: &ShardHandle, text: Text) -> Reply {
+    if let Err(refusal) = compile(shard, &text).await {
+        return refusal;
+    }
+    shard.relay.load_script(&text).await;
+    Reply::Text(text.name)
+}
+
+/// Compiles on the shard's thread if that is quick, and otherwise on another.
+async fn compile(shard: &ShardHandle, text: &Text) -> Result<(), Reply> {
+    if let Some(result) = script::compile(text, script_timer::start(SHARD_SCRIPT_MS)) {
+        return result;
+    }
+    let (_turn, text) = (shard.service.redis.compiling.lock().await, text.clone());
+    let compiled =
+        tokio::task::spawn_blocking(move || script::compile(&text, script_timer::start(SCRIPT_MS)));
+    let too_slow = || Err(Reply::err(format_args!("the script takes more than {SCRIPT_MS} ms to compile")));
+    compiled.await.ok().flatten().unwrap_or_else(too_slow)
+}
+
+async fn flush(session: &Session, shard: &ShardHandle) -> Reply {
+    // All users share the scripts.
+    let bucket = session.scope.bucket();
+    if let Some(who) = session.who().filter(|who| !who.may_with(Right::Write, bucket, b"")) {
+        return Reply::Error(format!(
+            "NOPERM this user has no permissions to run the 'script|flush' command here: {} lacks the right write:{bucket}",
+            who.name()
+        ));
+    }
+    shard.relay.flush_scripts().await;
+    Reply::Ok
+}
+
+/// The hexadecimal digits of a SHA-1.
+const NAME_BYTES: usize = 40;
+const NAMES_PER_QUESTION: usize = 1000;

@@ -1,0 +1,123 @@
+//! Answers the commands of a script that ask other nodes, such as SCAN and PUBSUB. The script then runs again with the answers.
+
+use crate::doors::resp::commands::{keyspace, publish};
+use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::session::{cluster, command, help, server};
+use crate::doors::resp::{ShardHandle, word};
+use crate::keys::databases::{self, Closed};
+use bytes::Bytes;
+use gramme_commands::numbers::integer;
+use gramme_commands::script::{Query, scan_page};
+use gramme_core::bucket::Mode;
+use gramme_core::limits::{DATABASES, SCRIPT_MEMORY_BYTES_MAX};
+use gramme_wire::Failure;
+use gramme_wire::resp::Reply;
+
+/// Adds the answer to an encoded query to those that the script has.
+pub(in crate::doors::resp) async fn answer(
+    shard: &ShardHandle,
+    scope: Scope,
+    encoded: Bytes,
+    answers: &mut Vec<(Bytes, Reply)>,
+) {
+    let Some(mut query) = Query::decode(encoded.clone()) else {
+        return answers.push((encoded, unknown()));
+    };
+    // A script that loops over SCAN gets larger pages, and as many in advance as it has had. So it runs only a few times.
+    let pages = answers.iter().filter(|(earlier, _)| query.is_same_scan(earlier)).count();
+    for _ in 0..pages.max(1) {
+        let words = if pages > 0 { with_large_pages(&query.words) } else { query.words.clone() };
+        let (encoded, mut reply) =
+            (query.encode(), Box::pin(run(shard, scope, query.database.into(), &words)).await);
+        let earlier: usize = answers.iter().map(|(query, reply)| query.len() + reply.size()).sum();
+        if earlier + encoded.len() + reply.size() > SCRIPT_MEMORY_BYTES_MAX {
+            let mib = SCRIPT_MEMORY_BYTES_MAX >> 20;
+            reply = Reply::Unsupported(format!(
+                "the replies take more than {mib} MiB: use SCAN outside the script"
+            ));
+        }
+        let next =
+            scan_page(&reply).filter(|(cursor, _)| *cursor != "0").map(|(cursor, _)| cursor.to_owned());
+        answers.push((encoded, reply));
+        let (Some(next), Some(cursor)) = (next, query.words.get_mut(1)) else { return };
+        *cursor = next.into();
+    }
+}
+
+fn with_large_pages(words: &[Bytes]) -> Vec<Bytes> {
+    let count =
+        words.chunks_exact(2).rfind(|pair| word(&pair[0]) == "count").and_then(|pair| integer(&pair[1]).ok());
+    [words, &["count".into(), count.unwrap_or(0).max(PAGE_KEYS).to_string().into()]].concat()
+}
+
+/// `database` is the one that the script has selected.
+async fn run(shard: &ShardHandle, scope: Scope, database: usize, words: &[Bytes]) -> Reply {
+    let name = word(&words[0]);
+    if database != scope.database || name == "flushall" {
+        if !scope.may_use_all_databases {
+            return Reply::Unsupported(
+                "the user needs the permissions to read and write all databases".into(),
+            );
+        }
+        if !shard.has_rounds(scope.bucket()) {
+            let why = "a script can use other databases only when all nodes are upgraded, and its own has the mode lww";
+            return Reply::Unsupported(why.into());
+        }
+    }
+    let scope = Scope { database, ..scope };
+    let subcommand = words.get(1).map(word);
+    if let Some(help) =
+        help::reply(&name).filter(|_| words.len() == 2 && subcommand.as_deref() == Some("help"))
+    {
+        return help;
+    }
+    match (&*name, subcommand.as_deref()) {
+        ("pubsub", _) if !scope.may_list_channels => {
+            Reply::Unsupported("the user needs the permission to read all channels".into())
+        }
+        ("slowlog", _) if !scope.is_admin => Reply::Unsupported("the user needs the permission admin".into()),
+        ("slowlog", Some(_)) => shard.service.redis.slow.slowlog(words),
+        ("select", _) => open_database(shard, scope).await,
+        ("flushall", _) => open_databases(shard).await.unwrap_or_else(Reply::Failed),
+        ("keys", Some(_)) => keyspace::keys(shard, scope, words).await,
+        ("scan", Some(_)) => keyspace::scan(shard, scope, words).await,
+        ("dbsize", _) => keyspace::dbsize(shard, scope).await,
+        ("randomkey", _) => keyspace::randomkey(shard, scope).await,
+        ("info", _) => server::info(None, &shard.service, words).await,
+        ("pubsub", Some(_)) => publish::pubsub(shard, words).await,
+        ("cluster", Some(_)) => cluster::cluster(shard, scope, words).await,
+        ("command", _) => command::command(words),
+        _ => unknown(),
+    }
+}
+
+/// Replies with the TTL that the database gives to new keys.
+async fn open_database(shard: &ShardHandle, scope: Scope) -> Reply {
+    let opened = async {
+        databases::open(&shard.service, scope.database).await?;
+        shard.service.settings_of(scope.bucket()).await.map_err(Closed::Failed)
+    };
+    match opened.await {
+        Ok(settings) if settings.mode == Mode::Lww => Reply::Integer(settings.ttl_ms as i64),
+        Err(Closed::Failed(failure)) => Reply::Failed(failure),
+        Ok(_) | Err(Closed::Taken) => {
+            Reply::Unsupported(format!("the bucket {} of that database keeps siblings", scope.bucket()))
+        }
+    }
+}
+
+/// Replies with a flag for each database: whether clients have used it.
+async fn open_databases(shard: &ShardHandle) -> Result<Reply, Box<Failure>> {
+    let mut are_open = Vec::with_capacity(DATABASES);
+    for number in 0..DATABASES {
+        are_open.push(Reply::Boolean(databases::is_open(&shard.service, number).await?));
+    }
+    Ok(Reply::Array(are_open))
+}
+
+fn unknown() -> Reply {
+    Reply::Unsupported("this node does not answer the command for scripts".into())
+}
+
+/// The least COUNT of such pages. They stay far below the 8,000 values that `unpack` can return.
+const PAGE_KEYS: i64 = 1000;

@@ -1,0 +1,196 @@
+//! MULTI, EXEC, DISCARD, WATCH and UNWATCH. Each connection keeps the commands that its client queues, and the keys
+//! that its client watches.
+
+mod exec;
+
+use crate::doors::resp::ShardHandle;
+use crate::doors::resp::dispatch::handlers::ReplyFuture;
+use crate::doors::resp::dispatch::{legacy, rounds};
+use crate::doors::resp::session::{Session, help};
+use bytes::Bytes;
+use gramme_commands::table::{self, Entry};
+use gramme_core::Key;
+use gramme_core::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX, WATCHED_KEYS_MAX};
+use gramme_wire::resp::Reply;
+use gramme_wire::transact;
+use std::collections::BTreeMap;
+
+/// The keys that a client watches, with what it saw.
+pub(crate) type Watched = BTreeMap<Key, transact::Watched>;
+
+/// The commands of a connection since MULTI.
+#[derive(Default)]
+pub(crate) struct Queue {
+    commands: Vec<Vec<Bytes>>,
+    bytes: usize,
+    is_refused: bool,
+}
+
+impl Queue {
+    /// Returns how many commands there are.
+    pub(crate) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    /// Returns how many bytes the commands take in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Refuses a command. EXEC then runs none of the queued commands.
+    pub(crate) fn refuse(&mut self, answer: Reply) -> Reply {
+        *self = Queue { is_refused: true, ..Queue::default() };
+        answer
+    }
+
+    /// Queues a command, or refuses it. `affordable_bytes` is what the node's memory limit allows for a transaction.
+    pub(crate) fn add(&mut self, entry: &Entry, args: &[Bytes], affordable_bytes: usize) -> Reply {
+        let bytes_max = TRANSACTION_BYTES_MAX.min(affordable_bytes);
+        let bytes = self.bytes + args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
+        // CLIENT REPLY would leave holes in the reply of EXEC.
+        let mutes = entry.name == "client" && args[1].eq_ignore_ascii_case(b"reply");
+        let refusal = if entry.is_alone() || mutes {
+            Reply::err("Command not allowed inside a transaction")
+        } else if let Some(unknown) = bad_subcommand(entry, args) {
+            unknown
+        } else if self.commands.len() >= TRANSACTION_COMMANDS_MAX || bytes > bytes_max {
+            Reply::err(format_args!(
+                "the transaction is too large: it may have {TRANSACTION_COMMANDS_MAX} commands with {bytes_max} bytes together"
+            ))
+        } else {
+            if !self.is_refused {
+                self.commands.push(args.to_vec());
+                self.bytes = bytes;
+            }
+            return Reply::Simple("QUEUED");
+        };
+        self.refuse(refusal)
+    }
+}
+
+/// Returns the error for a command over keys whose subcommand is wrong, if it is.
+fn bad_subcommand(entry: &Entry, args: &[Bytes]) -> Option<Reply> {
+    match entry.run {
+        table::Run::Keys(kind) if help::has_subcommands(entry.name) => kind(args).err(),
+        _ => None,
+    }
+}
+
+/// Returns whether a command runs at once between MULTI and EXEC, and is not queued.
+pub(crate) fn is_about_transactions(entry: &Entry) -> bool {
+    matches!(entry.name, "multi" | "exec" | "discard" | "watch" | "reset" | "quit")
+}
+
+impl Session {
+    pub(crate) fn multi(&mut self, _: &ShardHandle, _: &[Bytes]) -> Reply {
+        if self.queue.is_some() {
+            return Reply::err("MULTI calls can not be nested");
+        }
+        self.queue = Some(Queue::default());
+        Reply::Ok
+    }
+
+    pub(crate) fn discard(&mut self, _: &ShardHandle, _: &[Bytes]) -> Reply {
+        if self.queue.take().is_none() {
+            return Reply::err("DISCARD without MULTI");
+        }
+        self.watched.clear();
+        Reply::Ok
+    }
+
+    /// Ends the transaction because EXEC itself was refused, for example for a wrong number of arguments.
+    pub(crate) fn abort(&mut self, refusal: Reply) -> Reply {
+        (self.queue, self.watched) = (None, Watched::new());
+        match refusal {
+            Reply::Error(text) => {
+                let why = text.strip_prefix("ERR ").unwrap_or(&text);
+                Reply::Error(format!("EXECABORT Transaction discarded because of: {why}"))
+            }
+            other => other,
+        }
+    }
+
+    pub(crate) fn unwatch(&mut self, _: &ShardHandle, _: &[Bytes]) -> Reply {
+        self.watched.clear();
+        Reply::Ok
+    }
+}
+
+/// `WATCH key [key...]`.
+pub(crate) fn watch<'a>(
+    session: &'a mut Session,
+    shard: &'a ShardHandle,
+    args: &'a [Bytes],
+) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        if session.queue.is_some() {
+            return Reply::err("WATCH inside MULTI is not allowed");
+        }
+        let mut keys = Vec::new();
+        for arg in &args[1..] {
+            match Key::new(session.scope.bucket(), arg) {
+                Ok(key) => keys.push(key),
+                Err(bad) => return Reply::err(bad),
+            }
+        }
+        keys.retain(|key| !session.watched.contains_key(key));
+        if session.watched.len() + keys.len() > WATCHED_KEYS_MAX {
+            return Reply::err(format_args!("a client may watch {WATCHED_KEYS_MAX} keys"));
+        }
+        let seen = match shard.has_rounds(session.scope.bucket()) {
+            true => rounds::watch(shard, session.scope, &keys).await,
+            false => legacy::transaction::watch(&session.scope.client(shard, false), &keys).await,
+        };
+        match seen {
+            Ok(seen) => {
+                session.watched.extend(seen.into_iter().map(|seen| (seen.key.clone(), seen)));
+                Reply::Ok
+            }
+            Err(failure) => Reply::Failed(failure),
+        }
+    })
+}
+
+/// `EXEC`.
+pub(crate) fn exec<'a>(session: &'a mut Session, shard: &'a ShardHandle, _: &'a [Bytes]) -> ReplyFuture<'a> {
+    Box::pin(async move {
+        let Some(queue) = session.queue.take() else { return Reply::err("EXEC without MULTI") };
+        let watched: Vec<_> = std::mem::take(&mut session.watched).into_values().collect();
+        if queue.is_refused {
+            return Reply::Error("EXECABORT Transaction discarded because of previous errors.".into());
+        }
+        let before = session.scope;
+        let buckets = || watched.iter().map(|watched| watched.key.bucket()).chain([before.bucket()]);
+        let has_rounds = buckets().all(|bucket| shard.has_rounds(bucket));
+        let result = match has_rounds {
+            true => exec::run(session, shard, queue.commands, watched).await,
+            false => legacy::transaction::exec(session, shard, queue.commands, watched).await,
+        };
+        if result.is_err() {
+            session.scope = before;
+        }
+        result.map_or_else(|refusal| refusal, reply_of_exec)
+    })
+}
+
+/// UNSUBSCRIBE replies with the messages that still wait for the client. They must come before the array, which has no place for them.
+fn reply_of_exec(mut replies: Vec<Reply>) -> Reply {
+    let mut messages = Vec::new();
+    for reply in &mut replies {
+        if let Reply::Several(parts) = reply {
+            messages.extend(parts.extract_if(.., |part| is_message(part)));
+        }
+    }
+    if messages.is_empty() {
+        return Reply::Array(replies);
+    }
+    messages.push(Reply::Array(replies));
+    Reply::Several(messages)
+}
+
+fn is_message(reply: &Reply) -> bool {
+    matches!(reply, Reply::Push(parts) if matches!(parts.first(), Some(Reply::Value(kind)) if kind.ends_with(b"message")))
+}
+
+/// The room that each command has in the reply of EXEC, however large the replies before it are: enough for an error.
+pub(crate) const RESERVED_BYTES: usize = 256;

@@ -1,0 +1,172 @@
+//! The connection of a client. Answers leave while further commands arrive, because a client may write a whole pipeline
+//! before it reads the first answer.
+
+use crate::config::tls::ClientStream;
+use crate::net::emptied;
+use crate::net::sending::write_all;
+use crate::peers::Delivery;
+use bytes::{Buf, BufMut, BytesMut};
+use futures_util::FutureExt;
+use gramme_core::limits::{DELIVERY_MS, DROPPED_BYTES_MAX, SILENT_WANTED_MS};
+use gramme_wire::Outgoing;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+pub(crate) struct Connection {
+    socket: ClientStream,
+    /// The answers that have not left yet.
+    pub(crate) answers: Outgoing,
+    /// Whether the socket has not taken everything. A secured connection may keep a part back until it is flushed.
+    is_sending: bool,
+    /// The deliveries of popped elements that are among the answers. If they are dropped, the elements are put back.
+    deliveries: Vec<Delivery>,
+    reader: Reader,
+}
+
+/// What this node knows of the client's side when it sends popped elements.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    Connected,
+    /// The client has hung up. If it is gone, its machine resets the connection when the answers arrive.
+    MaybeGone,
+    /// The client has closed only its sending half, and still reads.
+    HalfClosed,
+}
+
+pub(crate) enum Moved {
+    /// The client has taken answers.
+    Sent,
+    /// So many bytes have come; none if the client sends nothing more.
+    Read(usize),
+}
+
+impl Connection {
+    pub(crate) fn new(socket: ClientStream) -> Connection {
+        Connection {
+            socket,
+            answers: Outgoing::new(),
+            is_sending: false,
+            deliveries: Vec::new(),
+            reader: Reader::Connected,
+        }
+    }
+
+    /// Takes the deliveries of the answers that are about to be sent.
+    pub(crate) fn deliver(&mut self, deliveries: &mut Vec<Delivery>) {
+        if !deliveries.is_empty() && self.reader == Reader::Connected && self.socket.has_hung_up() {
+            self.reader = Reader::MaybeGone;
+        }
+        self.deliveries.append(deliveries);
+    }
+
+    /// Ends the deliveries once all answers have left. Fails if the client was gone before that.
+    ///
+    /// A reset from a client that was still connected proves nothing: Jedis resets every connection that it closes.
+    pub(crate) async fn confirm_deliveries(&mut self) -> io::Result<()> {
+        if self.deliveries.is_empty() || self.is_sending() {
+            return Ok(());
+        }
+        if self.reader == Reader::MaybeGone {
+            if timeout(RESET_WAIT, self.socket.reset()).await.is_ok() {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
+            self.reader = Reader::HalfClosed;
+        }
+        self.deliveries.drain(..).for_each(Delivery::end);
+        Ok(())
+    }
+
+    /// Returns how many bytes of answers the client has not taken yet.
+    pub(crate) fn unread(&self) -> usize {
+        self.answers.remaining()
+    }
+
+    /// Returns whether answers are still on their way to the client.
+    pub(crate) fn is_sending(&self) -> bool {
+        self.is_sending || self.answers.has_remaining()
+    }
+
+    /// Sends what the client takes at once.
+    pub(crate) fn send_now(&mut self) -> io::Result<()> {
+        if !self.is_sending() {
+            return Ok(());
+        }
+        let sent = send(&mut self.socket, &mut self.answers).now_or_never();
+        self.is_sending = sent.is_none();
+        sent.unwrap_or(Ok(()))
+    }
+
+    /// Sends answers, or reads at most `most` bytes into `buf`, whichever is possible first.
+    pub(crate) async fn exchange(&mut self, buf: &mut BytesMut, most: usize) -> io::Result<Moved> {
+        poll_fn(|cx| {
+            if self.is_sending() {
+                let before = self.answers.remaining();
+                let sent = pin!(send(&mut self.socket, &mut self.answers)).poll(cx);
+                self.is_sending = sent.is_pending();
+                if let Poll::Ready(sent) = sent {
+                    return Poll::Ready(sent.map(|()| Moved::Sent));
+                }
+                if self.answers.remaining() < before {
+                    return Poll::Ready(Ok(Moved::Sent));
+                }
+            }
+            if most == 0 {
+                return Poll::Pending;
+            }
+            let mut space = (&mut *buf).limit(most);
+            let read = pin!(self.socket.read_buf(&mut space)).poll(cx).map_ok(Moved::Read);
+            if read.is_pending() && buf.is_empty() {
+                emptied::note();
+            }
+            read
+        })
+        .await
+    }
+
+    /// Ends the connection at once.
+    pub(crate) async fn end(self) {
+        self.socket.end().await;
+    }
+
+    /// Ends the connection once the client has its last answers. Drops what the client still sends: if a connection is
+    /// closed before that was read, the system resets it, and the client may never see the answers.
+    pub(crate) async fn part(mut self) {
+        let mut unheard = BytesMut::with_capacity(DROPPED_AT_ONCE);
+        let (mut dropped, mut has_ended, mut has_told) = (0, false, false);
+        while dropped < DROPPED_BYTES_MAX && self.confirm_deliveries().await.is_ok() {
+            if !self.is_sending() && !has_told {
+                has_told = true;
+                // Ignores an error: the client may have disconnected. The next step notices it.
+                let _ = timeout(FAREWELL, self.socket.shutdown()).await;
+            }
+            if has_ended && !self.is_sending() {
+                return;
+            }
+            unheard.clear();
+            let most = if has_ended { 0 } else { DROPPED_AT_ONCE };
+            match timeout(FAREWELL, self.exchange(&mut unheard, most)).await {
+                Ok(Ok(Moved::Sent)) => {}
+                Ok(Ok(Moved::Read(0))) => has_ended = true,
+                Ok(Ok(Moved::Read(read))) => dropped += read,
+                Ok(Err(_)) | Err(_) => return,
+            }
+        }
+    }
+}
+
+/// Sends all answers. If this is given up in the middle, the next call goes on from there.
+async fn send(socket: &mut ClientStream, answers: &mut Outgoing) -> io::Result<()> {
+    write_all(socket, answers).await?;
+    socket.flush().await
+}
+
+/// How long a client may neither read nor write before a connection that ends is closed.
+const FAREWELL: Duration = Duration::from_millis(SILENT_WANTED_MS);
+/// How long the reset of a client that is gone may take to arrive. A delivery must still end in time afterwards.
+const RESET_WAIT: Duration = Duration::from_millis(DELIVERY_MS / 6);
+const DROPPED_AT_ONCE: usize = 64 << 10;

@@ -1,0 +1,133 @@
+//! Refuses commands for which a user lacks the right. Administrators do not come here.
+
+use super::scope::Scope;
+use crate::doors::resp::dispatch::handlers::{Handler, handler};
+use crate::doors::resp::session::subscribe::subject_of;
+use crate::doors::resp::{glob, word};
+use crate::keys::databases;
+use crate::peers::sentinel_events;
+use crate::service::Service;
+use crate::users::Who;
+use crate::users::refusals::Why;
+use bytes::Bytes;
+use gramme_commands::table::{self, Entry, Needs};
+use gramme_commands::{script, sort_prefixes};
+use gramme_core::gossip::user::Right::{self, Admin, Read, Write};
+use gramme_wire::pubsub::Subject;
+use gramme_wire::resp::Reply;
+use std::net::SocketAddr;
+
+/// Returns the error for a command that the client may not run.
+pub(crate) fn check(
+    service: &Service,
+    who: &Who,
+    scope: Scope,
+    entry: &Entry,
+    args: &[Bytes],
+    address: SocketAddr,
+) -> Result<(), Reply> {
+    let Some(lacking) = lacking(service, who, scope, entry, args) else { return Ok(()) };
+    service.refusals.log(Why::Unentitled, who.name(), address, entry.name);
+    let name = who.name();
+    Err(Reply::Error(format!(
+        "NOPERM this user has no permissions to run the '{}' command here: {name} lacks the right {lacking}",
+        entry.name
+    )))
+}
+
+/// Returns the right that the client lacks, as `gramme user grant` takes it.
+fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[Bytes]) -> Option<String> {
+    let with = |right: Right, bucket: &str, prefix: &[u8]| {
+        (!who.may_with(right, bucket, prefix)).then(|| format!("{}:{bucket}", right.as_str()))
+    };
+    let all = |right: Right| (!who.may(right)).then(|| right.as_str().to_owned());
+    let of_keys = |rights: &[Right]| {
+        if let Some(Handler::Gramme(parse)) = handler(entry) {
+            // If the arguments are wrong, the client gets the error of the command.
+            let command = parse(args, scope.bucket(), service).ok()?;
+            let key = command.key();
+            return rights.iter().find_map(|right| with(*right, key.bucket(), key.key()));
+        }
+        let each = |key: &Bytes| rights.iter().find_map(|right| with(*right, scope.bucket(), key));
+        entry.keys_among(args).find_map(each)
+    };
+    match entry.needs {
+        Needs::Nothing => None,
+        Needs::Keys(rights) => of_keys(rights),
+        Needs::Database(right) => with(right, scope.bucket(), b""),
+        Needs::All(_) if entry.name == "config" && word(&args[1]) == "set" => all(Admin),
+        Needs::All(right) => all(right),
+        Needs::Arguments => match entry.name {
+            "set" if args[3..].iter().any(|option| option.eq_ignore_ascii_case(b"get")) => {
+                of_keys(&[Read, Write])
+            }
+            "set" => of_keys(&[Write]),
+            "keys" => with(Read, scope.bucket(), glob::prefix(&args[1])),
+            "scan" => with(Read, scope.bucket(), &prefix_in(&args[2..], <[u8]>::to_vec)),
+            "gramme.conflicts" => {
+                let named = option(&args[2..], "bucket").map(|name| String::from_utf8_lossy(name));
+                let bucket = named.as_deref().unwrap_or(scope.bucket());
+                with(Read, bucket, &prefix_in(&args[2..], glob::plain))
+            }
+            "gramme.explain" => {
+                let explained = args.get(1).and_then(|name| table::find(name))?;
+                let fits = explained.takes(args.len() - 1) && explained.name != entry.name;
+                fits.then(|| lacking(service, who, scope, explained, &args[1..])).flatten()
+            }
+            "select" => {
+                let number = word(&args[1]).parse::<usize>().ok();
+                let bucket = databases::BUCKETS.get(number.filter(|&number| number > 0)?)?;
+                (!who.may_something_in(bucket)).then(|| format!("{}:{bucket}", Read.as_str()))
+            }
+            "eval" | "evalsha" | "eval_ro" | "evalsha_ro" => {
+                // If the arguments are wrong, the client gets the error of the command.
+                let keys = script::keys_among(args).unwrap_or_default();
+                let rights = if entry.writes() { &[Read, Write][..] } else { &[Read] };
+                keys.iter().find_map(|key| rights.iter().find_map(|right| with(*right, scope.bucket(), key)))
+            }
+            "sort" | "sort_ro" => {
+                let mut keys = entry.keys_among(args);
+                let source = keys.next().and_then(|key| with(Read, scope.bucket(), key));
+                let stored = || keys.find_map(|key| with(Write, scope.bucket(), key));
+                let others = || sort_prefixes(args).iter().find_map(|key| with(Read, scope.bucket(), key));
+                source.or_else(stored).or_else(others)
+            }
+            "publish" | "spublish" => with(Write, CHANNELS, &args[1]),
+            "subscribe" | "psubscribe" | "ssubscribe" => {
+                let subject = subject_of(entry.name);
+                let is_closed = args[1..].iter().any(|name| !may_hear(who, subject, name));
+                is_closed.then(|| format!("{}:{CHANNELS}", Read.as_str()))
+            }
+            "pubsub" if matches!(&*word(&args[1]), "numsub" | "shardnumsub" | "help") => {
+                args[2..].iter().find_map(|channel| with(Read, CHANNELS, channel))
+            }
+            "pubsub" => with(Read, CHANNELS, args.get(2).map_or(b"", |pattern| glob::prefix(pattern))),
+            "cluster" if word(&args[1]) == "countkeysinslot" => with(Read, scope.bucket(), b""),
+            "cluster" => None,
+            "acl" if matches!(&*word(&args[1]), "whoami" | "cat" | "genpass" | "help") => None,
+            "client" if !matches!(&*word(&args[1]), "list" | "kill" | "unblock") => None,
+            _ => all(Admin),
+        },
+    }
+}
+
+/// Returns whether a client may subscribe to a channel, or to all that match a pattern. Sentinels tell their events to
+/// every user.
+pub(crate) fn may_hear(who: &Who, subject: Subject, name: &[u8]) -> bool {
+    let prefix = if subject == Subject::Pattern { glob::prefix(name) } else { name };
+    sentinel_events::is_public(subject, name) || who.may_with(Read, CHANNELS, prefix)
+}
+
+/// The bucket under whose name rights on channels are given. It holds no keys.
+pub(crate) const CHANNELS: &str = "redis-channels";
+
+/// Returns how all keys begin that the option MATCH lets through. `plain` makes a pattern of the option's value.
+fn prefix_in(options: &[Bytes], plain: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
+    let pattern = option(options, "match").map(|pattern| plain(pattern)).unwrap_or_default();
+    glob::prefix(&pattern).to_vec()
+}
+
+/// Returns the value of an option. Of several with the same name the last counts, as it does for the commands.
+fn option<'a>(options: &'a [Bytes], name: &str) -> Option<&'a Bytes> {
+    options.chunks_exact(2).rev().find(|pair| word(&pair[0]) == name).map(|pair| &pair[1])
+}

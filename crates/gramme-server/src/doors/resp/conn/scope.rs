@@ -1,0 +1,37 @@
+//! The options that a connection has chosen for its commands.
+
+use crate::doors::resp::ShardHandle;
+use crate::keys::{KeyClient, databases};
+use gramme_core::bucket::Level;
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Scope {
+    /// The number of the database that the client has selected.
+    pub(crate) database: usize,
+    /// Whether the database must be opened before a command uses it.
+    pub(crate) is_closed: bool,
+    /// Whether the user may use only some keys of the database.
+    pub(crate) has_limits: bool,
+    /// Whether the user may not publish on every channel.
+    pub(crate) has_closed_channels: bool,
+    /// Whether the user may read every channel, so that its scripts may call PUBSUB.
+    pub(crate) may_list_channels: bool,
+    /// Whether the user may read and write every bucket, so that its scripts may call SELECT and FLUSHALL.
+    pub(crate) may_use_all_databases: bool,
+    pub(crate) is_admin: bool,
+    /// R and W for commands that do not name them. With `None` the bucket's settings apply.
+    pub(crate) r: Option<Level>,
+    pub(crate) w: Option<Level>,
+}
+
+impl Scope {
+    /// Returns the bucket of the connection's database.
+    pub(crate) fn bucket(self) -> &'static str {
+        databases::BUCKETS[self.database]
+    }
+
+    /// Makes the client for one command. `explain` says whether to record the steps that the nodes take.
+    pub(crate) fn client(self, shard: &ShardHandle, explain: bool) -> KeyClient<'_> {
+        KeyClient::new(shard, self.r, self.w, explain)
+    }
+}

@@ -1,0 +1,222 @@
+//! A command over keys whose arguments are checked, with the options of its connection.
+
+use super::handlers::{Handler, handler};
+use super::{legacy, rounds};
+use crate::doors::resp::ShardHandle;
+use crate::doors::resp::commands::publish::Publish;
+use crate::doors::resp::commands::{gramme, script};
+use crate::doors::resp::conn::scope::Scope;
+use crate::keys::KeyClient;
+use crate::peers::Delivery;
+use crate::service::Service;
+use crate::telemetry::metrics::Op;
+use bytes::Bytes;
+use gramme_commands::table::{Entry, Run};
+use gramme_commands::{Access, Action, Expiry, KeyCommand};
+use gramme_core::notifications::Event;
+use gramme_core::record::Content;
+use gramme_core::ring::partition_of;
+use gramme_core::{Key, Outcome};
+use gramme_node::request::{Get, Request};
+use gramme_wire::resp::Reply;
+use gramme_wire::{Failure, Put, Reason, transact};
+use std::time::Duration;
+
+pub(crate) struct Command {
+    what: What,
+    pub(crate) scope: Scope,
+    explain: bool,
+    /// The command as an executor gets it; `None` if it runs at this door.
+    for_round: Option<transact::Command>,
+}
+
+enum What {
+    Keys(KeyCommand),
+    Gramme(Box<gramme::Command>),
+    Publish(Box<Publish>),
+}
+
+impl Command {
+    /// Reads a command. Returns `None` if the command is not about keys. The error is the answer for the client.
+    pub(crate) fn parse(
+        entry: &Entry,
+        args: &[Bytes],
+        shard: &ShardHandle,
+        scope: Scope,
+    ) -> Option<Result<Command, Reply>> {
+        let (bucket, mut text) = (scope.bucket(), None);
+        let what = match entry.run {
+            Run::Keys(_) | Run::Strings(_) => KeyCommand::parse(entry, bucket, args)?.map(What::Keys),
+            Run::Script => script::text_of(entry, args, &shard.service).and_then(|found| {
+                let found = text.insert(found).clone();
+                gramme_commands::script::parse(entry, args, found, bucket, scope.has_limits).map(What::Keys)
+            }),
+            Run::Door => match handler(entry)? {
+                Handler::Gramme(parse) => parse(args, bucket, &shard.service).map(Box::new).map(What::Gramme),
+                Handler::Publish => Publish::parse(args).map(Box::new).map(What::Publish),
+                _ => return None,
+            },
+        };
+        Some(what.map(|what| {
+            let has_round = matches!(what, What::Keys(_)) && shard.has_rounds(bucket);
+            let for_round = has_round.then(|| rounds::command(entry, args, text, scope));
+            Command { what, scope, explain: false, for_round }
+        }))
+    }
+
+    /// Returns the command as an executor gets it, if it can share a round with others.
+    pub(crate) fn for_round(&self) -> Option<&transact::Command> {
+        self.for_round.as_ref().filter(|_| !self.explain)
+    }
+
+    /// Counts the command in the load of its keys' partitions.
+    pub(crate) fn count_load(&self, service: &Service) {
+        self.keys()
+            .for_each(|key| service.load.count_in(partition_of(key, service.partitions()), self.writes()));
+    }
+
+    /// Returns the same command, with the option that its answer includes the steps that were taken.
+    pub(crate) fn explained(self) -> Command {
+        Command { explain: true, ..self }
+    }
+
+    /// Returns the command if it can run together with others of a transaction.
+    pub(super) fn for_transaction(&self) -> Option<&KeyCommand> {
+        match &self.what {
+            What::Keys(command) if !self.explain => Some(command),
+            _ => None,
+        }
+    }
+
+    /// Returns the keys, in the order of the arguments.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        let (several, one) = match &self.what {
+            What::Keys(command) => (Some(command.keys()), None),
+            What::Gramme(command) => (None, Some(command.key())),
+            What::Publish(_) => (None, None),
+        };
+        several.into_iter().flatten().chain(one)
+    }
+
+    pub(crate) fn writes(&self) -> bool {
+        self.op() != Op::Get
+    }
+
+    /// Returns how long the client waits if the answer is null; `None` if the command never waits, and `Some(None)` if it waits
+    /// for ever.
+    pub(crate) fn patience(&self) -> Option<Option<Duration>> {
+        match &self.what {
+            What::Keys(KeyCommand { action: Action::Wait(patience, _), .. }) if !self.explain => {
+                Some(*patience)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the operation as which the metrics count the command.
+    pub(crate) fn op(&self) -> Op {
+        match &self.what {
+            What::Keys(command) => match command.access() {
+                Access::Read => Op::Get,
+                Access::Write => Op::Put,
+                Access::Delete => Op::Delete,
+            },
+            What::Gramme(command) => command.op(),
+            What::Publish(_) => Op::Other,
+        }
+    }
+
+    /// Returns whether the command may use keys that its arguments do not name.
+    pub(super) fn may_use_any_key(&self) -> bool {
+        matches!(&self.what, What::Keys(command) if command.may_use_any_key())
+    }
+
+    /// Returns whether the command publishes a message. Its readers may look at keys that were written before.
+    pub(crate) fn publishes(&self) -> bool {
+        matches!(self.what, What::Publish(_))
+    }
+
+    pub(crate) async fn run(&self, shard: &ShardHandle) -> Reply {
+        let client = self.scope.client(shard, self.explain);
+        let answer = self.answer(&client).await;
+        if !self.explain {
+            return answer;
+        }
+        let counts = answer.label();
+        let steps = Reply::texts(client.into_steps());
+        let pairs = vec![(Reply::Text("answer".into()), answer), (Reply::Text("steps".into()), steps)];
+        Reply::Counted(counts, Box::new(Reply::Map(pairs)))
+    }
+
+    /// Runs a command whose client waits for elements. Also returns what is on its way to the client.
+    pub(super) async fn run_waiting(&self, shard: &ShardHandle) -> (Reply, Vec<Delivery>) {
+        if let Some(command) = self.for_round.clone().filter(|_| shard.has_rounds(self.scope.bucket())) {
+            self.count_load(&shard.service);
+            return rounds::run_blocking(shard, self.scope, command).await;
+        }
+        let client = self.scope.client(shard, false).waiting();
+        let What::Keys(command) = &self.what else { return (self.answer(&client).await, Vec::new()) };
+        (
+            legacy::run_alone(command, &client, self.scope).await.unwrap_or_else(failed),
+            client.take_deliveries(),
+        )
+    }
+
+    async fn answer(&self, client: &KeyClient<'_>) -> Reply {
+        let done = match (&self.what, &self.for_round) {
+            (What::Keys(command), Some(for_round)) => self.run_alone(command, for_round, client).await,
+            (What::Keys(command), None) => legacy::run_alone(command, client, self.scope).await,
+            (What::Gramme(command), _) => command.run(client).await,
+            (What::Publish(message), _) => Ok(message.run(client.shard).await),
+        };
+        done.unwrap_or_else(failed)
+    }
+
+    /// Runs a command by itself. GET and SET take the fast path.
+    async fn run_alone(
+        &self,
+        command: &KeyCommand,
+        for_round: &transact::Command,
+        client: &KeyClient<'_>,
+    ) -> Result<Reply, Box<Failure>> {
+        let (shard, Scope { r, w, .. }) = (client.shard, self.scope);
+        let is_past =
+            |expiry: &Expiry| matches!(expiry, Expiry::At(at) if *at <= shard.service.cluster.time_ms());
+        match (&command.action, command.keys().next()) {
+            // The steps that GRAMME.EXPLAIN shows of these are those of a get and a put.
+            (Action::Get | Action::Set(..), _) if self.explain => {
+                legacy::run_alone(command, client, self.scope).await
+            }
+            // Only a round sends `keymiss`.
+            (Action::Get, Some(key))
+                if !shard.service.cluster.channels.notifications().flags.wants(Event::Keymiss) =>
+            {
+                shard.reply_to(Request::GetString(Get { r, ..Get::new(key.clone()) })).await
+            }
+            (Action::Set(value, expiry), Some(key)) if !is_past(expiry) => {
+                let put = Put { w, ..client.put_until(key, Content::Value(value.clone()), *expiry) };
+                shard.reply_to(Request::SetString(Box::new(put))).await
+            }
+            _ => {
+                self.count_load(&shard.service);
+                let run = transact::Run {
+                    explain: self.explain,
+                    ..rounds::pipeline(shard, self.scope, vec![for_round.clone()])
+                };
+                let ran = Box::pin(rounds::run(shard, self.scope, run, None)).await?;
+                client.add_steps(ran.steps);
+                rounds::only_reply(ran.replies)
+            }
+        }
+    }
+}
+
+/// Returns the answer for a command that the cluster did not carry out.
+pub(crate) fn failed(failure: Box<Failure>) -> Reply {
+    match failure.reason {
+        Reason::Unexpected if failure.outcome == Outcome::NotApplied => {
+            Reply::Error("TRYAGAIN others kept changing the key meanwhile (outcome=not_applied)".into())
+        }
+        _ => Reply::Failed(failure),
+    }
+}

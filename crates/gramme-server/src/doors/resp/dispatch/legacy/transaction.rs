@@ -1,0 +1,150 @@
+//! WATCH and EXEC without locks.
+
+use crate::doors::resp::commands::transaction::RESERVED_BYTES;
+use crate::doors::resp::dispatch::command::{Command, failed};
+use crate::doors::resp::session::{Dispatched, Session};
+use crate::keys::{Committed, Found, KeyClient, Refusal, ShardHandle, TOGETHER, Turn, commit, current};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use gramme_commands::table::{self, Entry};
+use gramme_commands::{Budget, Exceeded, KeyCommand};
+use gramme_core::Key;
+use gramme_node::request::Got;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::Watched;
+use gramme_wire::{Failure, Reason};
+
+/// Returns what a client that watches these keys sees of them.
+pub(in crate::doors::resp) async fn watch(
+    client: &KeyClient<'_>,
+    keys: &[Key],
+) -> Result<Vec<Watched>, Box<Failure>> {
+    Ok(look(client, keys).await?.iter().map(|(key, got)| seen(key, got)).collect())
+}
+
+fn seen(key: &Key, got: &Got) -> Watched {
+    let tag = (!got.record.siblings().is_empty()).then(|| got.record.tag());
+    Watched { key: key.clone(), has_value: current(got).sibling().is_some(), tag }
+}
+
+async fn look(client: &KeyClient<'_>, keys: &[Key]) -> Result<Found, Box<Failure>> {
+    let mut found = Found::new();
+    for some in keys.chunks(TOGETHER) {
+        for (key, got) in some.iter().zip(join_all(some.iter().map(|key| client.read(key))).await) {
+            found.insert(key.clone(), got?);
+        }
+    }
+    Ok(found)
+}
+
+/// Runs the commands of a transaction. The error is the reply to an EXEC that has changed nothing.
+pub(in crate::doors::resp) async fn exec(
+    session: &mut Session,
+    shard: &ShardHandle,
+    commands: Vec<Vec<Bytes>>,
+    watched: Vec<Watched>,
+) -> Result<Vec<Reply>, Reply> {
+    let keys: Vec<Key> = watched.iter().map(|watched| watched.key.clone()).collect();
+    let found = look(&session.scope.client(shard, false), &keys).await.map_err(Reply::Failed)?;
+    if watched.iter().any(|before| before.differs_from(&seen(&before.key, &found[&before.key]))) {
+        return Err(Reply::NoArray);
+    }
+    let replied = commands.len() * RESERVED_BYTES;
+    let mut run = Run { shard, found, waiting: Vec::new(), answers: Vec::new(), replied, has_written: false };
+    match run.all(session, commands).await {
+        Ok(()) => Ok(run.answers),
+        Err(Refusal::Changed) => Err(Reply::NoArray),
+        Err(Refusal::Failed(failure)) => Err(failed(failure)),
+    }
+}
+
+struct Run<'c> {
+    shard: &'c ShardHandle,
+    /// What the watched keys hold. Once the transaction may have changed a key, it is an ordinary one.
+    found: Found,
+    /// Commands over keys that will run together.
+    waiting: Vec<Command>,
+    answers: Vec<Reply>,
+    /// The size of the answers, and what is reserved for the commands that have none yet.
+    replied: usize,
+    has_written: bool,
+}
+
+impl Run<'_> {
+    /// Runs the commands in order. Commands over keys that follow each other run together, and all others run one by
+    /// one.
+    async fn all(&mut self, session: &mut Session, commands: Vec<Vec<Bytes>>) -> Result<(), Refusal> {
+        let max = Budget::new(self.shard.service.memory.budget.buffer_bytes(usize::MAX), 0).reply_bytes_max();
+        let mut turn = Turn::begin();
+        for args in &commands {
+            turn.step().await;
+            let dispatched = match session.open_database(self.shard, args).await {
+                Some(refusal) => Dispatched::Answered(refusal),
+                None => session.dispatch(self.shard, args),
+            };
+            let dispatched = match dispatched {
+                Dispatched::Data(command) if command.for_transaction().is_some() => {
+                    self.waiting.push(command);
+                    continue;
+                }
+                other => other,
+            };
+            self.as_one(session).await?;
+            let writes = table::find(&args[0]).is_some_and(Entry::writes);
+            let mut answer = match dispatched {
+                Dispatched::Data(command) => {
+                    self.has_written |= writes;
+                    command.keys().filter(|_| writes).for_each(|key| _ = self.found.remove(key));
+                    command.run(self.shard).await
+                }
+                Dispatched::Session(entry) => {
+                    self.has_written |= writes;
+                    self.found.retain(|_, _| !writes);
+                    session.execute(self.shard, entry, args).await
+                }
+                Dispatched::Answered(answer) => answer,
+            };
+            // The client must learn what became of a write.
+            if !writes && answer.size() > RESERVED_BYTES && self.replied + answer.size() > max {
+                answer = Exceeded::ReplyBytes(max).into();
+            }
+            self.add_answer(answer);
+        }
+        self.as_one(session).await
+    }
+
+    fn add_answer(&mut self, answer: Reply) {
+        self.replied = self.replied - RESERVED_BYTES + answer.size();
+        self.answers.push(answer);
+    }
+
+    /// Runs the commands in `waiting` together. If that fails and the transaction has written nothing yet, the whole
+    /// transaction is refused. If it has written something, each of these commands gets the error as its answer.
+    async fn as_one(&mut self, session: &Session) -> Result<(), Refusal> {
+        let waiting = std::mem::take(&mut self.waiting);
+        let commands: Vec<&KeyCommand> = waiting.iter().filter_map(Command::for_transaction).collect();
+        if commands.is_empty() {
+            return Ok(());
+        }
+        let client = session.scope.client(self.shard, false);
+        let found = self.found.clone();
+        let is_watched = |key: &Key| self.found.contains_key(key);
+        let replied = self.replied - commands.len() * RESERVED_BYTES;
+        match commit(&client, &commands, found, &is_watched, replied, None).await {
+            Ok(Committed { answers, changed, .. }) => {
+                answers.into_iter().for_each(|answer| self.add_answer(answer.unwrap_or_else(failed)));
+                self.has_written |= !changed.is_empty();
+                changed.iter().for_each(|key| _ = self.found.remove(key));
+            }
+            Err(refusal) if !self.has_written => return Err(refusal),
+            Err(Refusal::Changed) => {
+                let changed = Failure::not_applied(Reason::Unexpected);
+                commands.iter().for_each(|_| self.add_answer(Reply::Failed(Box::new(changed.clone()))));
+            }
+            Err(Refusal::Failed(failure)) => {
+                commands.iter().for_each(|_| self.add_answer(Reply::Failed(failure.clone())));
+            }
+        }
+        Ok(())
+    }
+}

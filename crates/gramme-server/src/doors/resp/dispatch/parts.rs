@@ -1,0 +1,79 @@
+//! Runs commands with very many keys in parts, one after the other. If a command worked on a million keys without a
+//! pause, all other clients of this thread would have to wait.
+
+use super::command::Command;
+use crate::doors::resp::ShardHandle;
+use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::session::wrong_number;
+use crate::service::of_several;
+use bytes::Bytes;
+use gramme_commands::table::Entry;
+use gramme_wire::resp::Reply;
+
+/// Returns whether a command runs in parts. This is possible only if the command has the same result when it runs on
+/// some of its keys first and then on the others.
+pub(crate) fn has_parts(entry: &Entry, args: &[Bytes]) -> bool {
+    args.len() > WHOLE_ARGS_MAX
+        && matches!(entry.name, "del" | "unlink" | "exists" | "touch" | "mget" | "mset")
+}
+
+/// Runs a command in parts, up to the first part that fails.
+pub(crate) async fn run(shard: &ShardHandle, scope: Scope, entry: &Entry, args: &[Bytes]) -> Reply {
+    if entry.name == "mset" && args.len().is_multiple_of(2) {
+        return wrong_number(entry.name);
+    }
+    let mut commands = Vec::new();
+    for keys in args[1..].chunks(PART_ARGS) {
+        let part = [&args[..1], keys].concat();
+        match Command::parse(entry, &part, shard, scope) {
+            Some(Ok(command)) => commands.push(command),
+            Some(Err(refusal)) => return refusal,
+            None => return Reply::err("syntax error"),
+        }
+        tokio::task::yield_now().await;
+    }
+    let (mut whole, mut bytes) = (None, 0);
+    let bytes_max = shard.service.memory.budget.command_bytes();
+    for command in commands {
+        let answer = command.run(shard).await;
+        bytes += bytes_of(&answer);
+        if bytes > bytes_max {
+            return too_large(bytes_max);
+        }
+        whole = Some(match (whole, answer) {
+            (before, Reply::Failed(failure)) => {
+                let has_written = entry.writes() && before.is_some_and(|before| before != Reply::Integer(0));
+                return Reply::Failed(of_several(failure, has_written));
+            }
+            (_, refusal @ Reply::Error(_)) => return refusal,
+            (Some(Reply::Integer(before)), Reply::Integer(more)) => Reply::Integer(before + more),
+            (Some(Reply::Array(mut values)), Reply::Array(more)) => {
+                values.extend(more);
+                Reply::Array(values)
+            }
+            (_, answer) => answer,
+        });
+        tokio::task::yield_now().await;
+    }
+    whole.unwrap_or(Reply::Ok)
+}
+
+fn bytes_of(answer: &Reply) -> usize {
+    match answer {
+        Reply::Value(value) => value.len(),
+        Reply::Array(values) => values.iter().map(bytes_of).sum(),
+        _ => 0,
+    }
+}
+
+/// Returns the error for a command that asks for too many values.
+fn too_large(bytes_max: usize) -> Reply {
+    Reply::err(format_args!(
+        "the values have more than {bytes_max} bytes together: ask for fewer keys at once"
+    ))
+}
+
+/// A command with more arguments is not atomic.
+const WHOLE_ARGS_MAX: usize = 64 << 10;
+/// How many arguments a part has. The number is even, since MSET has its arguments in pairs.
+const PART_ARGS: usize = 8 << 10;

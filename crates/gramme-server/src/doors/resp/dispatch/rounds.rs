@@ -1,0 +1,117 @@
+//! Hands commands over keys to the node, which runs them in rounds (`docs/commands.md`).
+
+use crate::doors::resp::ShardHandle;
+use crate::doors::resp::commands::script;
+use crate::doors::resp::conn::scope::Scope;
+use crate::net::emptied;
+use crate::peers::Delivery;
+use bytes::Bytes;
+use gramme_commands::script::Text;
+use gramme_commands::table::Entry;
+use gramme_core::{Key, Outcome};
+use gramme_node::Guard;
+use gramme_wire::resp::Reply;
+use gramme_wire::transact::{Command, End, Ran, Run, Watched};
+use gramme_wire::{Failure, Reason};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// Returns a command as an executor gets it. A script is always named by its hash.
+pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: Scope) -> Command {
+    let mut command = Command::new(scope.database as u8, args.to_vec());
+    if let Some(Text { source, name }) = text {
+        command.words[0] = if entry.writes() { "EVALSHA".into() } else { "EVALSHA_RO".into() };
+        command.words[1] = name.into();
+        (command.script, command.declared_only, command.may_publish) =
+            (Some(source), scope.has_limits, !scope.has_closed_channels);
+    }
+    command
+}
+
+/// Returns the run of neighbours in a pipeline, with the options of their connection.
+pub(crate) fn pipeline(shard: &ShardHandle, scope: Scope, commands: Vec<Command>) -> Run {
+    let buffer_bytes_max = shard.service.memory.budget.buffer_bytes(usize::MAX) as u64;
+    Run {
+        r: scope.r,
+        w: scope.w,
+        buffer_bytes_max,
+        level: shard.service.cluster.users.level(),
+        ..Run::pipeline(commands)
+    }
+}
+
+/// Has commands run. Of a pipeline, only the first few may have run: the caller then sends the rest.
+pub(crate) async fn run(
+    shard: &ShardHandle,
+    scope: Scope,
+    mut run: Run,
+    guard: Option<Guard>,
+) -> Result<Ran, Box<Failure>> {
+    if run.commands.iter().all(|command| command.script.is_none()) {
+        return submit(shard, run, guard).await;
+    }
+    loop {
+        let ran = submit(shard, run.clone(), None).await?;
+        let End::NeedsQuery(position, query) = &ran.end else { return Ok(ran) };
+        // The reply must show what the commands before its script have written.
+        let Some(command) = run.commands.get_mut(*position as usize).filter(|_| ran.replies.is_empty())
+        else {
+            return Ok(ran);
+        };
+        let scope = Scope { database: command.database.into(), ..scope };
+        script::answer_query(shard, scope, query.clone(), &mut command.query_replies).await;
+    }
+}
+
+async fn submit(shard: &ShardHandle, run: Run, guard: Option<Guard>) -> Result<Ran, Box<Failure>> {
+    let mut ran = shard.node.submit(run, emptied::last(), guard).await?;
+    shard.note_receipts(ran.receipts.drain(..));
+    Ok(ran)
+}
+
+/// Returns the reply of a run that had one command.
+pub(super) fn only_reply(mut replies: Vec<Reply>) -> Result<Reply, Box<Failure>> {
+    match replies.pop() {
+        Some(Reply::Failed(failure)) => Err(failure),
+        reply => reply.ok_or_else(|| Box::new(Failure::maybe_applied(Reason::Unavailable))),
+    }
+}
+
+/// Runs a command whose client waits for elements. Another node guards what it takes, until the client has it.
+pub(super) async fn run_blocking(
+    shard: &ShardHandle,
+    scope: Scope,
+    command: Command,
+) -> (Reply, Vec<Delivery>) {
+    let delivery = Rc::new(RefCell::new(None::<Delivery>));
+    let (relay, guarded) = (shard.relay.clone(), delivery.clone());
+    let guard: Guard = Rc::new(move |taken| {
+        guarded.replace(taken.and_then(|taken| relay.deliver(taken))).into_iter().for_each(Delivery::end);
+    });
+    let blocking = Run { is_blocking: true, ..pipeline(shard, scope, vec![command]) };
+    let result = run(shard, scope, blocking, Some(guard)).await.and_then(|ran| only_reply(ran.replies));
+    let delivery = delivery.take();
+    match result {
+        Ok(reply) => (reply, delivery.into_iter().collect()),
+        Err(failure) => {
+            // If the elements may be gone, their guard puts them back.
+            delivery.filter(|_| failure.outcome == Outcome::NotApplied).into_iter().for_each(Delivery::end);
+            (Reply::Failed(failure), Vec::new())
+        }
+    }
+}
+
+/// Returns what a client that watches these keys of its database sees of them.
+pub(crate) async fn watch(
+    shard: &ShardHandle,
+    scope: Scope,
+    keys: &[Key],
+) -> Result<Vec<Watched>, Box<Failure>> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let words = ["WATCH".into()].into_iter().chain(keys.iter().map(|key| Bytes::copy_from_slice(key.key())));
+    let command = Command::new(scope.database as u8, words.collect());
+    let reply = only_reply(run(shard, scope, pipeline(shard, scope, vec![command]), None).await?.replies)?;
+    Watched::from_reply(keys, &reply).ok_or_else(|| Box::new(Failure::not_applied(Reason::Unavailable)))
+}

@@ -1,0 +1,168 @@
+//! Commands that wait until a key has something for them, such as BLPOP. The command runs again each time that one of its keys has
+//! changed, and the client's later commands wait behind it.
+
+use super::command::Command;
+use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::state::slow_log::Began;
+use crate::doors::resp::{ShardHandle, table, word};
+use crate::keys::{AwaitedType, Place};
+use crate::peers::Delivery;
+use bytes::Bytes;
+use gramme_commands::group_among;
+use gramme_core::Key;
+use gramme_wire::resp::Reply;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// A reply, with the elements that are on their way to the client with it.
+type Served = (Reply, Vec<Delivery>);
+
+/// A command whose client waits.
+pub(crate) struct Waiting {
+    pub(crate) command: Command,
+    /// The words of the command, to check its permissions again.
+    pub(crate) args: Vec<Bytes>,
+    pub(crate) began: Began,
+    /// `None` to wait for ever.
+    end: Option<tokio::time::Instant>,
+    awaited: AwaitedType,
+    place: Place,
+    _blocked: Arc<()>,
+}
+
+/// What becomes of the first attempt of a blocking command.
+pub(crate) enum Started {
+    Served(Served),
+    Blocked(Box<Waiting>),
+}
+
+/// Runs a blocking command for the first time.
+pub(crate) async fn start(shard: &ShardHandle, command: Command, args: &[Bytes], began: &Began) -> Started {
+    let (awaited, key_count) = match &*word(&args[0]) {
+        "xread" => (AwaitedType::Stream, usize::MAX),
+        "xreadgroup" => (AwaitedType::Group(group_among(args).cloned().unwrap_or_default()), usize::MAX),
+        "bzpopmin" | "bzpopmax" | "bzmpop" => (AwaitedType::SortedSet, usize::MAX),
+        // The second key is the destination.
+        "blmove" | "brpoplpush" => (AwaitedType::List, 1),
+        _ => (AwaitedType::List, usize::MAX),
+    };
+    let end =
+        command.patience().flatten().and_then(|timeout| tokio::time::Instant::now().checked_add(timeout));
+    let keys: Vec<Key> = command.keys().take(key_count).cloned().collect();
+    let command = match awaited {
+        AwaitedType::Stream => match with_last_ids(shard, command.scope, args, &keys).await {
+            Ok(command) => command,
+            Err(error) => return Started::Served((error, Vec::new())),
+        },
+        _ => command,
+    };
+    let redis = &shard.service.redis;
+    redis.arrivals.yield_to_blocked(&keys, &awaited).await;
+    let served = command.run_waiting(shard).await;
+    if !is_nothing(&served.0) {
+        return Started::Served(served);
+    }
+    let (place, _blocked) = (redis.arrivals.join(shard, keys, awaited.clone()), redis.blocked.clone());
+    let (args, began) = (args.to_vec(), began.clone());
+    Started::Blocked(Box::new(Waiting { command, args, began, end, awaited, place, _blocked }))
+}
+
+impl Waiting {
+    /// Resolves when the command should run again, or its time is over. The caller may drop this and call it again.
+    pub(crate) async fn due(&self) {
+        match self.end {
+            None => self.place.woken().await,
+            Some(end) => _ = tokio::time::timeout_at(end, self.place.woken()).await,
+        }
+    }
+
+    /// Runs the command again. Returns `None` if the client still waits.
+    pub(crate) async fn again(&mut self, shard: &ShardHandle) -> Option<Served> {
+        self.began.at = Instant::now();
+        let served = self.place.attempt(self.attempt(shard)).await;
+        let is_over = self.end.is_some_and(|end| tokio::time::Instant::now() >= end);
+        // Redis answers this whatever the command would have found.
+        served.or_else(|| is_over.then_some((Reply::NoArray, Vec::new())))
+    }
+
+    /// As in Redis, a key of another type does not end the wait. WRONGTYPE counts only once there is something to take, as
+    /// when the destination of BLMOVE is no list.
+    async fn attempt(&self, shard: &ShardHandle) -> Option<Served> {
+        let mut served = self.command.run_waiting(shard).await;
+        if matches!(&served.0, Reply::Error(error) if error.starts_with("WRONGTYPE")) {
+            if !self.has_key_of_awaited_type(shard).await {
+                return None;
+            }
+            served = self.command.run_waiting(shard).await;
+        }
+        Some(served).filter(|(reply, _)| !is_nothing(reply))
+    }
+
+    async fn has_key_of_awaited_type(&self, shard: &ShardHandle) -> bool {
+        let count = match self.awaited {
+            AwaitedType::List => "LLEN",
+            AwaitedType::SortedSet => "ZCARD",
+            AwaitedType::Stream => "XLEN",
+            // The group has gone with its stream, so there is nothing left to wait for.
+            AwaitedType::Group(_) => return true,
+        };
+        for key in self.place.keys() {
+            match run(shard, self.command.scope, count, key, &[]).await {
+                Reply::Integer(0) | Reply::Error(_) => {}
+                _ => return true,
+            }
+        }
+        false
+    }
+}
+
+fn is_nothing(reply: &Reply) -> bool {
+    matches!(reply, Reply::Null | Reply::NoArray)
+}
+
+/// Returns an XREAD in which each `$` is replaced with the id of its stream's last entry, so that it means the same at each attempt.
+async fn with_last_ids(
+    shard: &ShardHandle,
+    scope: Scope,
+    args: &[Bytes],
+    keys: &[Key],
+) -> Result<Command, Reply> {
+    let mut args = args.to_vec();
+    for (id, key) in args.iter_mut().rev().zip(keys.iter().rev()).filter(|(id, _)| **id == "$") {
+        *id = match run(shard, scope, "XREVRANGE", key, &["+", "-", "COUNT", "1"]).await {
+            Reply::Array(entries) => first_text(&entries).unwrap_or_else(|| "0-0".into()),
+            error => return Err(error),
+        };
+    }
+    parse(shard, scope, &args)
+}
+
+fn first_text(replies: &[Reply]) -> Option<Bytes> {
+    match replies.first()? {
+        Reply::Array(parts) => first_text(parts),
+        Reply::Value(text) => Some(text.clone()),
+        Reply::Text(text) => Some(text.clone().into()),
+        _ => None,
+    }
+}
+
+/// Runs a command on a key that the client is permitted to use.
+async fn run(
+    shard: &ShardHandle,
+    scope: Scope,
+    name: &'static str,
+    key: &Key,
+    rest: &[&'static str],
+) -> Reply {
+    let start = [name.into(), Bytes::copy_from_slice(key.key())];
+    let args: Vec<Bytes> = start.into_iter().chain(rest.iter().copied().map(Bytes::from)).collect();
+    match parse(shard, scope, &args) {
+        Ok(command) => Box::pin(command.run(shard)).await,
+        Err(error) => error,
+    }
+}
+
+fn parse(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> Result<Command, Reply> {
+    let command = table::find(&args[0]).and_then(|entry| Command::parse(entry, args, shard, scope));
+    command.expect("the table has these commands over keys")
+}

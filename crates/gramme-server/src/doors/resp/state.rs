@@ -1,0 +1,65 @@
+//! The state that the Redis connections of all shards share.
+
+pub(crate) mod clients;
+pub(crate) mod slow_log;
+pub(crate) mod stats;
+
+use super::conn::unread::Unread;
+use super::session::config::Encodings;
+use super::session::sentinel::failover::Failover;
+use crate::keys::{Arrivals, BusyKeys};
+use crate::service::Service;
+use crate::service::readiness;
+use crate::telemetry::memory::Budget;
+use crate::telemetry::tally::RedisTally;
+use clients::Clients;
+use slow_log::SlowLog;
+use stats::Figures;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+#[derive(Default)]
+pub(crate) struct Shared {
+    pub(super) clients: Clients,
+    pub(super) slow: SlowLog,
+    pub(crate) unread: Unread,
+    pub(super) figures: Figures,
+    /// Locked while SCRIPT LOAD compiles a long script on another thread.
+    pub(super) compiling: tokio::sync::Mutex<()>,
+    pub(super) encodings: Encodings,
+    pub(super) failover: Failover,
+    pub(crate) busy: BusyKeys,
+    pub(crate) arrivals: Arrivals,
+    /// Each client that waits holds a copy.
+    pub(super) blocked: Arc<()>,
+    /// Whether this node has been able to serve at any time since its start.
+    has_served: AtomicBool,
+}
+
+impl Shared {
+    pub(crate) fn new(budget: &Budget) -> Shared {
+        Shared { unread: Unread::within(budget), ..Shared::default() }
+    }
+
+    /// Notes how many commands there were in the last second. Called once a second.
+    pub(crate) fn sample(&self, service: &Service) {
+        self.figures.sample(&RedisTally::of(&service.metrics.tallies()));
+    }
+
+    /// Publishes the events for Sentinel clients. Never returns.
+    pub(crate) async fn watch_master(&self, service: &Service) {
+        self.failover.watch(service).await;
+    }
+
+    /// Returns what this node waits for before it can serve for the first time, or `None` if it has been able to serve
+    /// already.
+    pub(super) async fn waits_for(&self, service: &Service) -> Option<String> {
+        if self.has_served.load(Relaxed) {
+            return None;
+        }
+        let seen = readiness::look(service).await;
+        let lacking = seen.lacking().map(str::to_owned);
+        self.has_served.store(lacking.is_none(), Relaxed);
+        lacking
+    }
+}

@@ -1,0 +1,168 @@
+//! The clients of the Redis door, as CLIENT LIST shows them. CLIENT KILL can disconnect each of them.
+
+use crate::doors::resp::session::blocked::Unblocking;
+use crate::service::Service;
+use crate::users::DEFAULT;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Instant;
+use tokio::sync::Notify;
+
+/// All clients that are connected, in the order in which they connected.
+#[derive(Default)]
+pub(crate) struct Clients {
+    here: Mutex<BTreeMap<i64, Arc<Client>>>,
+    last: AtomicI64,
+}
+
+impl Clients {
+    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
+        self.lock().values().cloned().collect()
+    }
+
+    pub(crate) fn find(&self, id: i64) -> Option<Arc<Client>> {
+        self.lock().get(&id).cloned()
+    }
+
+    /// Returns how many clients have connected since the start.
+    pub(crate) fn ever(&self) -> i64 {
+        self.last.load(Ordering::Relaxed)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<i64, Arc<Client>>> {
+        self.here.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) struct Client {
+    pub(crate) id: i64,
+    /// The client's end of the connection.
+    pub(crate) address: SocketAddr,
+    /// The node's end of the connection.
+    pub(crate) door: SocketAddr,
+    since: Instant,
+    state: Mutex<State>,
+    leave: Notify,
+    is_leaving: AtomicBool,
+}
+
+/// The properties of a client that change while it is connected.
+pub(crate) struct State {
+    pub(crate) name: Bytes,
+    pub(crate) user: String,
+    pub(crate) library: Bytes,
+    pub(crate) library_version: Bytes,
+    pub(crate) protocol: i64,
+    pub(crate) database: usize,
+    /// How many channels, patterns and channels of slots the client has subscribed to.
+    pub(crate) subscriptions: [usize; 3],
+    /// The number of commands since MULTI; `None` outside a transaction.
+    pub(crate) queued: Option<usize>,
+    pub(crate) watched: usize,
+    /// The client's last command, and the time when this command arrived.
+    pub(crate) command: &'static str,
+    pub(crate) heard: Instant,
+    /// Alive while the client is blocked.
+    pub(crate) unblocking: Weak<Unblocking>,
+}
+
+impl State {
+    /// Returns whether the client has subscribed to anything.
+    pub(crate) fn listens(&self) -> bool {
+        self.subscriptions.iter().any(|&count| count > 0)
+    }
+}
+
+impl Client {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether the client's connection is about to be closed.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
+    }
+
+    /// Closes the client's connection, after the answers that are being written.
+    pub(crate) fn send_away(&self) {
+        self.is_leaving.store(true, Ordering::Relaxed);
+        self.leave.notify_one();
+    }
+}
+
+/// Writes the client's line in CLIENT LIST.
+impl fmt::Display for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = self.state();
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        let flags = match (state.listens(), state.unblocking.strong_count() > 0) {
+            (true, true) => "Pb",
+            (true, false) => "P",
+            (false, true) => "b",
+            (false, false) => "N",
+        };
+        write!(f, "id={} addr={} laddr={} name={} ", self.id, self.address, self.door, text(&state.name))?;
+        write!(f, "age={} idle={} ", self.since.elapsed().as_secs(), state.heard.elapsed().as_secs())?;
+        write!(f, "flags={flags} db={} ", state.database)?;
+        let [channels, patterns, of_slots] = state.subscriptions;
+        write!(f, "sub={channels} psub={patterns} ssub={of_slots} ")?;
+        let queued = state.queued.map_or(-1, |queued| queued as i64);
+        write!(f, "multi={queued} watch={} cmd={} ", state.watched, state.command)?;
+        write!(f, "user={} ", state.user)?;
+        let (library, version) = (text(&state.library), text(&state.library_version));
+        write!(f, "redir=-1 resp={} lib-name={library} lib-ver={version}", state.protocol)
+    }
+}
+
+/// A client's place in the list, until its connection ends.
+pub(crate) struct Listed {
+    service: Arc<Service>,
+    client: Arc<Client>,
+}
+
+impl Listed {
+    /// Adds a client that has just connected to the list.
+    pub(crate) fn new(service: &Arc<Service>, address: SocketAddr, door: SocketAddr) -> Listed {
+        let clients = &service.redis.clients;
+        let now = Instant::now();
+        let state = State {
+            name: Bytes::new(),
+            user: DEFAULT.to_owned(),
+            library: Bytes::new(),
+            library_version: Bytes::new(),
+            protocol: 2,
+            database: 0,
+            subscriptions: [0; 3],
+            queued: None,
+            watched: 0,
+            command: "NULL",
+            heard: now,
+            unblocking: Weak::new(),
+        };
+        let id = clients.last.fetch_add(1, Ordering::Relaxed) + 1;
+        let (state, leave, is_leaving) = (Mutex::new(state), Notify::new(), AtomicBool::new(false));
+        let client = Arc::new(Client { id, address, door, since: now, state, leave, is_leaving });
+        clients.lock().insert(id, client.clone());
+        Listed { service: service.clone(), client }
+    }
+
+    pub(crate) fn client(&self) -> &Arc<Client> {
+        &self.client
+    }
+}
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        self.service.redis.unread.forget(&self.client);
+        self.service.redis.clients.lock().remove(&self.client.id);
+    }
+}
+
+/// Resolves when somebody disconnects this client.
+pub(crate) async fn sent_away(client: Arc<Client>) {
+    client.leave.notified().await;
+}

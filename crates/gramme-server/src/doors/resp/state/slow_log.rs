@@ -1,0 +1,171 @@
+//! Remembers the latest slow commands, for SLOWLOG and LATENCY.
+
+use super::clients::Client;
+use crate::doors::resp::session::{unknown_subcommand, wrong_number};
+use crate::doors::resp::word;
+use bytes::Bytes;
+use gramme_commands::numbers::integer;
+use gramme_core::limits::{SLOW_COMMAND_MS, SLOW_COMMANDS_MAX};
+use gramme_wire::resp::Reply;
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+#[derive(Default)]
+pub(crate) struct SlowLog(Mutex<Slow>);
+
+#[derive(Default)]
+struct Slow {
+    /// The slow commands, the latest first.
+    commands: VecDeque<SlowCommand>,
+    next: i64,
+    /// LATENCY reports only commands with this id or a later one. LATENCY RESET raises it.
+    first: i64,
+}
+
+struct SlowCommand {
+    id: i64,
+    /// The time of the answer, in milliseconds since 1970.
+    at_ms: u64,
+    took: Duration,
+    args: Vec<Bytes>,
+    address: String,
+    name: Bytes,
+}
+
+impl SlowLog {
+    /// Adds a slow command.
+    pub(crate) fn note(&self, began: &Began, took: Duration, at_ms: u64, client: &Client) {
+        let mut slow = self.lock();
+        let id = slow.next;
+        slow.next += 1;
+        slow.commands.truncate(SLOW_COMMANDS_MAX - 1);
+        let (address, name) = (client.address.to_string(), client.state().name.clone());
+        slow.commands.push_front(SlowCommand { id, at_ms, took, args: began.shortened(), address, name });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Slow> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `SLOWLOG GET [count] | LEN | RESET`.
+    pub(crate) fn slowlog(&self, args: &[Bytes]) -> Reply {
+        match (&*word(&args[1]), &args[2..]) {
+            ("get", [] | [_]) => {
+                let count = args.get(2).map_or(Ok(10), |count| integer(count));
+                let Some(count) = count.ok().filter(|&count| count >= -1) else {
+                    return Reply::err("count should be greater than or equal to -1");
+                };
+                let count = usize::try_from(count).unwrap_or(usize::MAX);
+                Reply::Array(self.lock().commands.iter().take(count).map(SlowCommand::told).collect())
+            }
+            ("len", []) => Reply::Integer(self.lock().commands.len() as i64),
+            ("reset", []) => {
+                self.lock().commands.clear();
+                Reply::Ok
+            }
+            (known @ ("get" | "len" | "reset"), _) => wrong_number(&format!("slowlog|{known}")),
+            _ => unknown_subcommand("SLOWLOG", &args[1]),
+        }
+    }
+
+    /// `LATENCY LATEST | HISTORY event | RESET [event...]`. The only event is a slow command.
+    pub(crate) fn latency(&self, args: &[Bytes]) -> Reply {
+        let mut slow = self.lock();
+        let first = slow.first;
+        let known = slow.commands.iter().filter(|it| it.id >= first);
+        let at = |it: &SlowCommand| Reply::Integer((it.at_ms / 1000) as i64);
+        let ms = |took: Duration| Reply::Integer(took.as_millis() as i64);
+        match (&*word(&args[1]), &args[2..]) {
+            ("latest", []) => match (known.clone().next(), known.map(|it| it.took).max()) {
+                (Some(last), Some(longest)) => {
+                    let event = vec![Reply::Text(EVENT.into()), at(last), ms(last.took), ms(longest)];
+                    Reply::Array(vec![Reply::Array(event)])
+                }
+                _ => Reply::Array(Vec::new()),
+            },
+            ("history", [event]) if word(event) == EVENT => {
+                Reply::Array(known.rev().map(|it| Reply::Array(vec![at(it), ms(it.took)])).collect())
+            }
+            ("history", [_]) => Reply::Array(Vec::new()),
+            ("reset", events) => {
+                let is_meant = events.is_empty() || events.iter().any(|event| word(event) == EVENT);
+                let were_there = is_meant && known.count() > 0;
+                if is_meant {
+                    slow.first = slow.next;
+                }
+                Reply::Integer(were_there.into())
+            }
+            (known @ ("latest" | "history"), _) => wrong_number(&format!("latency|{known}")),
+            _ => unknown_subcommand("LATENCY", &args[1]),
+        }
+    }
+}
+
+impl SlowCommand {
+    fn told(&self) -> Reply {
+        Reply::Array(vec![
+            Reply::Integer(self.id),
+            Reply::Integer((self.at_ms / 1000) as i64),
+            Reply::Integer(self.took.as_micros() as i64),
+            Reply::values(self.args.iter().cloned()),
+            Reply::Text(self.address.clone()),
+            Reply::Value(self.name.clone()),
+        ])
+    }
+}
+
+/// A command that has begun and has no answer yet.
+#[derive(Clone)]
+pub(crate) struct Began {
+    pub(crate) at: Instant,
+    /// The first arguments of the command. `count` is the number of all its arguments.
+    args: Vec<Bytes>,
+    count: usize,
+}
+
+impl Began {
+    /// Notes a command that began at `at`.
+    pub(crate) fn new(args: Vec<Bytes>, at: Instant) -> Began {
+        let count = args.len();
+        Began { at, args: if count > ARGS_MAX { args[..ARGS_MAX].to_vec() } else { args }, count }
+    }
+
+    /// Returns the arguments, shortened as Redis does, to keep the log small.
+    fn shortened(&self) -> Vec<Bytes> {
+        if self.count <= ARGS_MAX {
+            return self.args.iter().map(short).collect();
+        }
+        let more = format!("... ({} more arguments)", self.count - ARGS_MAX + 1);
+        self.args[..ARGS_MAX - 1].iter().map(short).chain([more.into()]).collect()
+    }
+}
+
+fn short(arg: &Bytes) -> Bytes {
+    match arg.len().checked_sub(ARG_BYTES_MAX) {
+        None | Some(0) => Bytes::copy_from_slice(arg),
+        Some(more) => {
+            let more = format!("... ({more} more bytes)");
+            [&arg[..ARG_BYTES_MAX], more.as_bytes()].concat().into()
+        }
+    }
+}
+
+pub(crate) const SLOW: Duration = Duration::from_millis(SLOW_COMMAND_MS);
+const EVENT: &str = "command";
+const ARGS_MAX: usize = 32;
+const ARG_BYTES_MAX: usize = 128;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_commands_are_remembered_by_their_beginning() {
+        let long = Bytes::from(vec![b'x'; ARG_BYTES_MAX + 5]);
+        let short = Began::new(vec![Bytes::from_static(b"SET"), long], Instant::now()).shortened();
+        assert!(short[0] == "SET" && short[1].ends_with(b"x... (5 more bytes)"));
+        let many = Began::new(vec![Bytes::from_static(b"k"); 40], Instant::now()).shortened();
+        assert_eq!((many.len(), &*many[31]), (ARGS_MAX, &b"... (9 more arguments)"[..]));
+    }
+}

@@ -1,0 +1,121 @@
+//! Records which process of each node is connected, and at which addresses clients reach the node. All shards share the
+//! roster.
+//!
+//! Invariant: at most one process of a node holds seats at a time. Two processes may run under one id if somebody has
+//! copied a data directory or a settings file, and this node never talks to both.
+
+use gramme_core::NodeId;
+use gramme_wire::hello::Hello;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub(crate) struct Roster {
+    present: Mutex<BTreeMap<NodeId, Present>>,
+    /// The addresses at which clients reach the members that are, or were, connected.
+    doors: Mutex<BTreeMap<NodeId, Doors>>,
+    at_seeds: Mutex<BTreeMap<String, NodeId>>,
+    left: Notify,
+}
+
+struct Present {
+    boot: u64,
+    seats: usize,
+}
+
+/// The addresses (`host:port`) at which clients reach a member. An address is empty if the member has no such door.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Doors {
+    pub(crate) http: String,
+    pub(crate) resp: String,
+}
+
+/// Belongs to one connection to a member. It is dropped when the connection ends.
+pub(crate) struct Seat {
+    roster: Arc<Roster>,
+    node: NodeId,
+}
+
+impl std::fmt::Debug for Seat {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Seat({})", self.node)
+    }
+}
+
+impl Roster {
+    /// Returns a seat for a connection to the process that sent `peer`, or `None` if another process with the same id
+    /// stays connected. If that process has just died, this waits a moment for its connections to end.
+    pub(crate) async fn sit(self: &Arc<Self>, peer: &Hello) -> Option<Seat> {
+        let patience = tokio::time::sleep(PATIENCE);
+        tokio::pin!(patience);
+        loop {
+            let left = self.left.notified();
+            tokio::pin!(left);
+            left.as_mut().enable();
+            if let Some(seat) = self.try_sit(peer) {
+                return Some(seat);
+            }
+            tokio::select! {
+                () = left => {}
+                () = &mut patience => return None,
+            }
+        }
+    }
+
+    /// Returns the addresses at which clients reach a member, if it has ever been connected.
+    pub(crate) fn doors(&self, node: NodeId) -> Option<Doors> {
+        self.doors.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+    }
+
+    /// Records which node answers at a seed.
+    pub(crate) fn met_at(&self, seed: &str, node: NodeId) {
+        self.at_seeds.lock().unwrap_or_else(PoisonError::into_inner).insert(seed.to_owned(), node);
+    }
+
+    /// Returns the node that last answered at a seed.
+    pub(crate) fn at_seed(&self, seed: &str) -> Option<NodeId> {
+        self.at_seeds.lock().unwrap_or_else(PoisonError::into_inner).get(seed).copied()
+    }
+
+    /// Returns the seed at which a node last answered.
+    pub(crate) fn seed_of(&self, node: NodeId) -> Option<String> {
+        let at_seeds = self.at_seeds.lock().unwrap_or_else(PoisonError::into_inner);
+        at_seeds.iter().find(|(_, met)| **met == node).map(|(seed, _)| seed.clone())
+    }
+
+    fn try_sit(self: &Arc<Self>, peer: &Hello) -> Option<Seat> {
+        {
+            let mut present = self.present();
+            let entry = present.entry(peer.node).or_insert(Present { boot: peer.boot, seats: 0 });
+            if entry.boot != peer.boot {
+                return None;
+            }
+            entry.seats += 1;
+        }
+        let doors = Doors { http: peer.http.clone(), resp: peer.resp.clone() };
+        self.doors.lock().unwrap_or_else(PoisonError::into_inner).insert(peer.node, doors);
+        Some(Seat { roster: self.clone(), node: peer.node })
+    }
+
+    fn present(&self) -> MutexGuard<'_, BTreeMap<NodeId, Present>> {
+        self.present.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let mut present = self.roster.present();
+        if let Some(entry) = present.get_mut(&self.node) {
+            entry.seats -= 1;
+            if entry.seats == 0 {
+                present.remove(&self.node);
+                self.roster.left.notify_waiters();
+            }
+        }
+    }
+}
+
+/// How long this machine may take to notice that the connections of a dead process have ended.
+const PATIENCE: Duration = Duration::from_secs(1);

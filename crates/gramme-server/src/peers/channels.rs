@@ -1,0 +1,411 @@
+//! The channels and patterns to which clients of this node have subscribed. All shards share them.
+//!
+//! Each subscriber has a queue of messages, which its connection empties as fast as the client reads. If too many wait,
+//! the node disconnects the client, which then knows that it has missed some.
+
+use super::sentinel_events;
+use crate::users::Who;
+use bytes::Bytes;
+use gramme_commands::glob::Pattern;
+use gramme_core::gossip::user::Right;
+use gramme_core::limits::{
+    CHANNEL_BYTES_MAX, SUBSCRIBER_BYTES_MAX, SUBSCRIBERS_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
+};
+use gramme_core::notifications::{Notifications, revealed_key};
+use gramme_wire::outgoing::SHARED_BYTES_MIN;
+use gramme_wire::pubsub::Subject;
+use gramme_wire::resp::Reply;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use tokio::sync::Notify;
+
+/// All subscriptions of this node's clients.
+#[derive(Default)]
+pub(crate) struct Channels {
+    subscriptions: Mutex<Subscriptions>,
+    /// How many bytes the messages take that wait for subscribers.
+    held: Arc<AtomicUsize>,
+    /// The most bytes for subscriptions, and again for messages, that the node's memory limit allows.
+    affordable_bytes: OnceLock<usize>,
+    /// The bits of the setting for keyspace notifications.
+    notifications: AtomicU64,
+}
+
+#[derive(Default)]
+struct Subscriptions {
+    /// The names to which clients have subscribed, for each subject.
+    names: [BTreeMap<Bytes, Subscribed>; 3],
+    /// How many bytes all subscriptions take.
+    bytes: usize,
+}
+
+struct Subscribed {
+    pattern: Option<Pattern>,
+    clients: BTreeMap<i64, Arc<Subscriber>>,
+}
+
+impl Channels {
+    /// Lowers the limits of subscriptions and of waiting messages to `bytes` each. Only the first call counts.
+    pub(crate) fn limit_memory(&self, bytes: usize) {
+        self.affordable_bytes.get_or_init(|| bytes);
+    }
+
+    pub(crate) fn notifications(&self) -> Notifications {
+        Notifications::from_bits(self.notifications.load(Relaxed))
+    }
+
+    pub(crate) fn set_notifications(&self, setting: Notifications) {
+        self.notifications.store(setting.to_bits(), Relaxed);
+    }
+
+    fn affordable(&self, bytes_max: usize) -> usize {
+        self.affordable_bytes.get().map_or(bytes_max, |&bytes| bytes.min(bytes_max))
+    }
+
+    /// Adds a subscription. Returns the error for the client if there is no room for it.
+    pub(crate) fn subscribe(
+        &self,
+        subject: Subject,
+        name: &Bytes,
+        client: &Arc<Subscriber>,
+    ) -> Result<(), Reply> {
+        if name.len() > CHANNEL_BYTES_MAX {
+            return Err(Reply::err(format_args!(
+                "the name has {} bytes: a channel or pattern may have {CHANNEL_BYTES_MAX}",
+                name.len()
+            )));
+        }
+        let pattern = match subject {
+            Subject::Pattern => Some(Pattern::read(name)?),
+            _ => None,
+        };
+        let mut all = self.lock();
+        let bytes = all.bytes + name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
+        if bytes > self.affordable(SUBSCRIPTIONS_BYTES_MAX) {
+            return Err(Reply::err(
+                "this node has as many subscriptions as it can keep: use another node, or fewer channels",
+            ));
+        }
+        let subscribed = all.names[subject as usize]
+            .entry(detached(name))
+            .or_insert_with(|| Subscribed { pattern, clients: BTreeMap::new() });
+        if subscribed.clients.insert(client.id, client.clone()).is_none() {
+            all.bytes = bytes;
+        }
+        Ok(())
+    }
+
+    /// Removes a subscription that is there.
+    pub(crate) fn unsubscribe(&self, subject: Subject, name: &Bytes, client: &Subscriber) {
+        let mut all = self.lock();
+        let names = &mut all.names[subject as usize];
+        let Some(subscribed) = names.get_mut(name) else { return };
+        if subscribed.clients.remove(&client.id).is_none() {
+            return;
+        }
+        if subscribed.clients.is_empty() {
+            names.remove(name);
+        }
+        all.bytes -= name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
+    }
+
+    /// Hands a message to the subscribers of a channel on this node. Returns how many got it.
+    pub(crate) fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
+        let all = self.lock();
+        let exact = all.names[subject as usize].get(channel).map(|subscribed| (None, subscribed));
+        let patterns = match subject {
+            Subject::Channel => Some(&all.names[Subject::Pattern as usize]),
+            _ => None,
+        };
+        let matching = patterns.into_iter().flatten().filter(|(_, subscribed)| {
+            subscribed.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel))
+        });
+        let matching = matching.map(|(pattern, subscribed)| (Some(pattern.clone()), subscribed));
+        let mut published = None;
+        let mut clients = 0;
+        for (pattern, subscribed) in exact.into_iter().chain(matching) {
+            let message = published.get_or_insert_with(|| {
+                let (channel, body) = (detached(channel), detached(message));
+                let held = Held::new(&self.held, channel.len() + body.len());
+                Arc::new(Message { subject, channel, body, _held: held })
+            });
+            for client in subscribed.clients.values() {
+                let _held = Held::new(&self.held, MESSAGE_OVERHEAD_BYTES);
+                client.tell(Heard { pattern: pattern.clone(), message: message.clone(), _held });
+            }
+            clients += subscribed.clients.len() as u64;
+        }
+        self.make_room(&all);
+        clients
+    }
+
+    /// Like [`Channels::publish`], for a message from another node. Nodes of earlier releases let clients publish on a
+    /// channel that is now reserved.
+    pub(crate) fn publish_relayed(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
+        if sentinel_events::is_reserved(channel) { 0 } else { self.publish(subject, channel, message) }
+    }
+
+    /// Returns how many clients of this node would get a message of this channel.
+    pub(crate) fn receivers(&self, subject: Subject, channel: &Bytes) -> u64 {
+        let all = self.lock();
+        let patterns = all.names[Subject::Pattern as usize].values().filter(|_| subject == Subject::Channel);
+        let matching = patterns
+            .filter(|subscribed| subscribed.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel)));
+        let exact = all.names[subject as usize].get(channel);
+        matching.chain(exact).map(|subscribed| subscribed.clients.len() as u64).sum()
+    }
+
+    /// Gives up the subscribers with the most messages while all messages together take too much memory.
+    fn make_room(&self, all: &Subscriptions) {
+        while self.held.load(Relaxed) > self.affordable(SUBSCRIBERS_BYTES_MAX) {
+            let clients = all.names.iter().flat_map(BTreeMap::values).flat_map(|it| it.clients.values());
+            let waiting = clients.map(|client| (client.waiting_bytes().unwrap_or(0), client));
+            match waiting.max_by_key(|(bytes, _)| *bytes) {
+                Some((1.., client)) => client.give_up(),
+                _ => return,
+            }
+        }
+    }
+
+    /// Returns how many clients of this node have subscribed to each of these names.
+    pub(crate) fn count(&self, subject: Subject, names: &[Bytes]) -> Vec<(Bytes, u64)> {
+        let all = self.lock();
+        let count = |name| all.names[subject as usize].get(name).map_or(0, |it| it.clients.len() as u64);
+        names.iter().map(|name| (name.clone(), count(name))).collect()
+    }
+
+    /// Returns the names that match a pattern, with their numbers of subscribers.
+    pub(crate) fn list(&self, subject: Subject, pattern: &[u8]) -> Vec<(Bytes, u64)> {
+        let Ok(pattern) = Pattern::read(pattern) else { return Vec::new() };
+        let all = self.lock();
+        let matching = all.names[subject as usize].iter().filter(|(name, _)| pattern.matches(name));
+        matching.map(|(name, subscribed)| (name.clone(), subscribed.clients.len() as u64)).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Subscriptions> {
+        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A client that can subscribe, with the messages that it has not read yet.
+pub(crate) struct Subscriber {
+    id: i64,
+    waiting: Mutex<Waiting>,
+    bell: Notify,
+}
+
+#[derive(Default)]
+struct Waiting {
+    messages: VecDeque<Heard>,
+    bytes: usize,
+    /// Whether there were too many. The client gets no further ones, and must go.
+    is_behind: bool,
+}
+
+/// A published message. However many subscribers have not read it yet, it is in memory once.
+struct Message {
+    subject: Subject,
+    channel: Bytes,
+    body: Bytes,
+    _held: Held,
+}
+
+/// A message as a subscriber gets it.
+struct Heard {
+    /// The pattern that the channel matches; `None` if the client has subscribed to the channel itself.
+    pattern: Option<Bytes>,
+    message: Arc<Message>,
+    _held: Held,
+}
+
+impl Heard {
+    fn bytes(&self) -> usize {
+        self.message.channel.len() + self.message.body.len() + MESSAGE_OVERHEAD_BYTES
+    }
+
+    fn reply(self) -> Reply {
+        let kind = |kind: &'static str| Reply::Value(Bytes::from_static(kind.as_bytes()));
+        let Message { subject, channel, body, .. } = &*self.message;
+        let (channel, body) = (Reply::Value(channel.clone()), Reply::Value(body.clone()));
+        Reply::Push(match (self.pattern, subject) {
+            (Some(pattern), _) => vec![kind("pmessage"), Reply::Value(pattern), channel, body],
+            (None, Subject::ShardChannel) => vec![kind("smessage"), channel, body],
+            (None, _) => vec![kind("message"), channel, body],
+        })
+    }
+}
+
+/// Bytes that count as taken until this is dropped.
+struct Held {
+    all: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Held {
+    fn new(all: &Arc<AtomicUsize>, bytes: usize) -> Held {
+        all.fetch_add(bytes, Relaxed);
+        Held { all: all.clone(), bytes }
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.all.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl Subscriber {
+    pub(crate) fn new(id: i64) -> Arc<Subscriber> {
+        Arc::new(Subscriber { id, waiting: Mutex::default(), bell: Notify::new() })
+    }
+
+    fn tell(&self, heard: Heard) {
+        let mut waiting = self.lock();
+        if waiting.is_behind {
+            return;
+        }
+        let bytes = waiting.bytes + heard.bytes();
+        // A single message may be of any size.
+        if bytes > SUBSCRIBER_BYTES_MAX && !waiting.messages.is_empty() {
+            drop(waiting);
+            return self.give_up();
+        }
+        waiting.bytes = bytes;
+        waiting.messages.push_back(heard);
+        drop(waiting);
+        self.bell.notify_one();
+    }
+
+    /// Drops all messages. The connection then ends.
+    fn give_up(&self) {
+        *self.lock() = Waiting { is_behind: true, ..Waiting::default() };
+        self.bell.notify_one();
+    }
+
+    /// Takes the next message. Skips keyspace notifications about keys that the user may not read.
+    pub(crate) fn next(&self, who: &Who) -> Option<Reply> {
+        loop {
+            let mut waiting = self.lock();
+            let heard = waiting.messages.pop_front()?;
+            waiting.bytes -= heard.bytes();
+            drop(waiting);
+            let key = revealed_key(&heard.message.channel, &heard.message.body);
+            if key.is_none_or(|(bucket, key)| who.may_with(Right::Read, bucket, key)) {
+                return Some(heard.reply());
+            }
+        }
+    }
+
+    /// Returns how many bytes of messages wait, or `None` if there were too many.
+    pub(crate) fn waiting_bytes(&self) -> Option<usize> {
+        let waiting = self.lock();
+        (!waiting.is_behind).then_some(waiting.bytes)
+    }
+
+    /// Resolves when a message has come.
+    pub(crate) async fn told(&self) {
+        self.bell.notified().await;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Copies small bytes, which would otherwise keep the whole buffer of a connection in memory.
+fn detached(bytes: &Bytes) -> Bytes {
+    if bytes.len() < SHARED_BYTES_MIN { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
+}
+
+/// The memory that a subscription takes beside its name, about.
+const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
+/// The memory that a message takes beside its bytes, about.
+const MESSAGE_OVERHEAD_BYTES: usize = 128;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(text: &str) -> Bytes {
+        Bytes::copy_from_slice(text.as_bytes())
+    }
+
+    #[test]
+    fn a_subscriber_that_reads_nothing_falls_behind_and_frees_its_messages() {
+        let (channels, client) = (Channels::default(), Subscriber::new(1));
+        channels.subscribe(Subject::Channel, &name("news"), &client).unwrap();
+        let half = Bytes::from(vec![0; SUBSCRIBER_BYTES_MAX / 2]);
+        assert_eq!(channels.publish(Subject::Channel, &name("news"), &half), 1);
+        assert!(client.waiting_bytes().is_some_and(|bytes| bytes > half.len()));
+        channels.publish(Subject::Channel, &name("news"), &half);
+        assert_eq!(client.waiting_bytes(), None);
+        assert!(client.next(&Who::Anyone).is_none());
+        let whole = Bytes::from(vec![0; SUBSCRIBER_BYTES_MAX + 1]);
+        let other = Subscriber::new(2);
+        channels.subscribe(Subject::Channel, &name("news"), &other).unwrap();
+        channels.publish(Subject::Channel, &name("news"), &whole);
+        assert!(other.next(&Who::Anyone).is_some(), "a single message may be larger");
+        assert_eq!(other.waiting_bytes(), Some(0));
+    }
+
+    #[test]
+    fn a_message_counts_once_however_many_wait_for_it() {
+        let channels = Channels::default();
+        let clients: Vec<Arc<Subscriber>> = (0..100).map(Subscriber::new).collect();
+        clients.iter().for_each(|it| channels.subscribe(Subject::Channel, &name("all"), it).unwrap());
+        let body = Bytes::from(vec![0; SUBSCRIBER_BYTES_MAX / 2]);
+        assert_eq!(channels.publish(Subject::Channel, &name("all"), &body), 100);
+        assert!(clients.iter().all(|client| client.waiting_bytes().is_some()));
+        assert!(channels.held.load(Relaxed) < 2 * body.len());
+
+        // Each of these has a message of its own.
+        for (own, client) in clients.iter().enumerate() {
+            channels.subscribe(Subject::Channel, &name(&own.to_string()), client).unwrap();
+            channels.publish(Subject::Channel, &name(&own.to_string()), &body.slice(..body.len() / 2));
+            assert!(channels.held.load(Relaxed) <= SUBSCRIBERS_BYTES_MAX);
+        }
+        assert!(clients.iter().any(|client| client.waiting_bytes().is_none()), "some had to go");
+        assert!(clients.iter().any(|client| client.waiting_bytes().is_some()), "and others stay");
+        clients.iter().for_each(|client| while client.next(&Who::Anyone).is_some() {});
+        assert_eq!(channels.held.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn a_small_memory_limit_bounds_messages_and_subscriptions() {
+        let (channels, client) = (Channels::default(), Subscriber::new(1));
+        channels.limit_memory(1000);
+        let subscribed = ["a", "b", "c", "d"]
+            .map(|text| channels.subscribe(Subject::Channel, &name(text), &client).is_ok());
+        assert_eq!(subscribed, [true, true, true, false]);
+        let body = Bytes::from(vec![0; 500]);
+        channels.publish(Subject::Channel, &name("a"), &body);
+        assert!(client.waiting_bytes().is_some());
+        channels.publish(Subject::Channel, &name("a"), &body);
+        assert_eq!(client.waiting_bytes(), None);
+    }
+
+    #[test]
+    fn subscriptions_that_end_leave_nothing() {
+        let (channels, client) = (Channels::default(), Subscriber::new(1));
+        for subject in [Subject::Channel, Subject::Pattern, Subject::ShardChannel] {
+            channels.subscribe(subject, &name("n*"), &client).unwrap();
+            assert_eq!(channels.list(subject, b"*"), [(name("n*"), 1)]);
+            assert_eq!(channels.count(subject, &[name("n*"), name("x")]), [(name("n*"), 1), (name("x"), 0)]);
+            channels.unsubscribe(subject, &name("n*"), &client);
+            channels.unsubscribe(subject, &name("n*"), &client);
+        }
+        let all = channels.lock();
+        assert!(all.bytes == 0 && all.names.iter().all(BTreeMap::is_empty));
+    }
+
+    #[test]
+    fn a_node_keeps_only_so_many_subscriptions() {
+        let (channels, client) = (Channels::default(), Subscriber::new(1));
+        let long = Bytes::from(vec![b'x'; CHANNEL_BYTES_MAX + 1]);
+        assert!(channels.subscribe(Subject::Channel, &long, &client).is_err());
+        channels.lock().bytes = SUBSCRIPTIONS_BYTES_MAX;
+        assert!(channels.subscribe(Subject::Channel, &name("news"), &client).is_err());
+        assert!(channels.list(Subject::Channel, b"*").is_empty());
+    }
+}

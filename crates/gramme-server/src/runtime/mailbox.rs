@@ -1,0 +1,256 @@
+//! Moves work between the threads of a process. Each shard has a mailbox: a queue with a bell. The shard's own task
+//! empties the whole queue at once, so that a burst of letters costs one wake-up. If a shard's thread calls its own
+//! shard, the call does not go through the mailbox.
+//!
+//! Mailboxes are bounded. If a mailbox is full, a peer's message is dropped, as the network might have dropped it, and
+//! a call is refused with [`Reason::Overloaded`]. Letters that must not be lost (facts, sockets, the order to drain)
+//! are rare, and a mailbox always takes them.
+
+use crate::config::tls::Secured;
+use crate::doors::ConnectionPermit;
+use crate::net::emptied;
+use bytes::BytesMut;
+use gramme_node::request::{Call, Response};
+use gramme_node::{Event, Fact};
+use gramme_wire::hello::Hello;
+use gramme_wire::{Failure, Reason};
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::{Notify, oneshot};
+
+/// What one thread sends to a shard.
+#[derive(Debug)]
+pub(crate) enum Letter {
+    /// A message of a peer that another shard's connection has read.
+    Event(Event),
+    /// A client's request that another shard's connection read. The answer goes back through the channel.
+    Call(Call, oneshot::Sender<Response>),
+    /// A client's socket, which this shard serves.
+    Client(ConnectionPermit, std::net::TcpStream),
+    /// A socket that somebody has just opened at the peer door.
+    Stranger(std::net::TcpStream),
+    /// A connection whose handshake another shard has finished, and which this shard keeps.
+    Peer(Box<Handed>),
+    /// The order to refuse new calls, and to report when no call is in flight and everything is durable.
+    Drain(oneshot::Sender<()>),
+}
+
+/// A peer's connection on its way from one shard to another.
+#[derive(Debug)]
+pub(crate) struct Handed {
+    pub(crate) socket: std::net::TcpStream,
+    /// The TLS state that belongs to the socket, if the nodes use TLS.
+    pub(crate) secured: Option<Secured>,
+    /// What the peer said of itself in the handshake.
+    pub(crate) peer: Hello,
+    /// The bytes that were read from the socket and not decoded yet.
+    pub(crate) read: BytesMut,
+    /// The seat in the roster that belongs to this connection.
+    pub(crate) seat: crate::peers::Seat,
+}
+
+/// The protocols that clients speak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Door {
+    Http,
+    /// The Redis protocol.
+    Resp,
+}
+
+/// Starts a call on a shard's own thread, and sends its answer back.
+pub(crate) type Serve = dyn Fn(Call, oneshot::Sender<Response>);
+
+thread_local! {
+    /// The shard that this thread runs, with the function that serves its calls, for as long as the shard lives.
+    static HERE: RefCell<Option<(usize, Weak<Serve>)>> = const { RefCell::new(None) };
+}
+
+/// Makes this thread known as the one that runs this shard.
+pub(crate) fn live_here(shard: usize, serve: &Rc<Serve>) {
+    HERE.set(Some((shard, Rc::downgrade(serve))));
+}
+
+fn served_here(shard: usize) -> Option<Rc<Serve>> {
+    HERE.with_borrow(|here| here.as_ref().filter(|here| here.0 == shard).and_then(|here| here.1.upgrade()))
+}
+
+#[derive(Default)]
+struct Mailbox {
+    letters: Mutex<Vec<Letter>>,
+    bell: Notify,
+    closed: AtomicBool,
+}
+
+#[derive(Clone)]
+pub(crate) struct Shards {
+    boxes: Arc<[Mailbox]>,
+    partitions: usize,
+}
+
+impl Shards {
+    /// Makes mailboxes for `shards` shards on a ring of `partitions` partitions.
+    pub(crate) fn new(shards: usize, partitions: usize) -> Shards {
+        Shards { boxes: (0..shards).map(|_| Mailbox::default()).collect(), partitions }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.boxes.len()
+    }
+
+    /// Notes the partition of a call, and since when the client's connection was empty. Returns the shard that owns the
+    /// partition. Shard 0 serves calls about no partition.
+    pub(crate) fn owner(&self, call: &mut Call) -> usize {
+        call.emptied = emptied::last();
+        call.partition = call.request.partition(self.partitions);
+        call.partition.map_or(0, |partition| usize::from(partition.0) % self.count())
+    }
+
+    /// Makes the shard that owns the partition of a call serve it, and returns the answer.
+    pub(crate) async fn call(&self, mut call: Call) -> Response {
+        self.call_on(self.owner(&mut call), call).await
+    }
+
+    /// Makes this shard serve a call, and returns the answer.
+    pub(crate) async fn call_on(&self, shard: usize, call: Call) -> Response {
+        let (answer, answered) = oneshot::channel();
+        let mailbox = &self.boxes[shard];
+        let refused = |reason| Response::Failed(Box::new(Failure::not_applied(reason)));
+        if mailbox.closed.load(Ordering::Acquire) {
+            return refused(Reason::Unsuitable);
+        }
+        if let Some(serve) = served_here(shard) {
+            serve(call, answer);
+        } else {
+            let mut letters = mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner);
+            if letters.len() >= LETTERS_MAX {
+                return refused(Reason::Overloaded);
+            }
+            letters.push(Letter::Call(call, answer));
+            drop(letters);
+            mailbox.bell.notify_one();
+        }
+        // The shard ended during the call, so nobody knows how far the call got.
+        answered.await.unwrap_or_else(|_| {
+            let outcome = gramme_core::Outcome::MaybeApplied;
+            Response::Failed(Box::new(Failure { outcome, ..Failure::not_applied(Reason::Unavailable) }))
+        })
+    }
+
+    /// Delivers messages of peers. Returns how many were dropped because the mailbox was full.
+    pub(crate) fn post_events(&self, shard: usize, events: &mut Vec<Event>) -> usize {
+        let mailbox = &self.boxes[shard];
+        let dropped = {
+            let mut letters = mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner);
+            let room = LETTERS_MAX.saturating_sub(letters.len());
+            let dropped = events.len().saturating_sub(room);
+            letters.extend(events.drain(..).take(room).map(Letter::Event));
+            dropped
+        };
+        mailbox.bell.notify_one();
+        dropped
+    }
+
+    /// Delivers a letter that must not be lost.
+    pub(crate) fn post(&self, shard: usize, letter: Letter) {
+        let mailbox = &self.boxes[shard];
+        mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner).push(letter);
+        mailbox.bell.notify_one();
+    }
+
+    /// Tells a fact to every shard but `except`.
+    pub(crate) fn tell(&self, fact: &Fact, except: Option<usize>) {
+        for shard in (0..self.count()).filter(|&shard| Some(shard) != except) {
+            self.post(shard, Letter::Event(Event::Fact(fact.clone())));
+        }
+    }
+
+    /// Waits for letters in the mailbox of `shard`, and moves them all into `letters`.
+    pub(crate) async fn collect(&self, shard: usize, letters: &mut Vec<Letter>) {
+        let mailbox = &self.boxes[shard];
+        loop {
+            std::mem::swap(letters, &mut *mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner));
+            if !letters.is_empty() {
+                return;
+            }
+            mailbox.bell.notified().await;
+        }
+    }
+
+    /// Closes the mailbox of a shard that ends. Later calls are refused, and the calls that wait in the mailbox get an
+    /// error.
+    pub(crate) fn close(&self, shard: usize) {
+        let mailbox = &self.boxes[shard];
+        mailbox.closed.store(true, Ordering::Release);
+        mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+}
+
+/// How many letters may wait before a mailbox refuses messages and calls: as many as in the queue of one peer. If a
+/// shard cannot take a message within a few milliseconds, the answer comes too late to help.
+const LETTERS_MAX: usize = gramme_core::limits::PEER_QUEUE_MESSAGES_MAX;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use gramme_core::NodeId;
+    use gramme_node::request::Request;
+
+    fn status() -> Call {
+        Call::new(1, Request::Status)
+    }
+
+    fn reason(response: Option<Response>) -> Option<Reason> {
+        if let Some(Response::Failed(failure)) = response { Some(failure.reason) } else { None }
+    }
+
+    #[test]
+    fn a_full_mailbox_refuses_calls_drops_messages_and_takes_facts() {
+        let shards = Shards::new(1, 4);
+        let message = || Event::PeerUp(NodeId(1));
+        let mut events = vec![message(); LETTERS_MAX + 3];
+        assert_eq!(shards.post_events(0, &mut events), 3);
+        assert!(events.is_empty());
+        assert_eq!(reason(shards.call(status()).now_or_never()), Some(Reason::Overloaded));
+        shards.tell(&Fact::Directory(gramme_node::DataState::Complete), None);
+        let mut letters = Vec::new();
+        shards.collect(0, &mut letters).now_or_never().unwrap();
+        assert_eq!(letters.len(), LETTERS_MAX + 1);
+        assert!(matches!(letters.last(), Some(Letter::Event(Event::Fact(_)))));
+    }
+
+    #[test]
+    fn a_call_to_a_shard_that_ends_is_answered_all_the_same() {
+        let shards = Shards::new(1, 4);
+        let mut waiting = std::pin::pin!(shards.call(status()));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        shards.close(0);
+        assert_eq!(reason(waiting.now_or_never()), Some(Reason::Unavailable));
+        assert_eq!(reason(shards.call(status()).now_or_never()), Some(Reason::Unsuitable));
+    }
+
+    #[test]
+    fn a_shard_serves_its_own_calls_without_a_letter() {
+        let shards = Shards::new(2, 4);
+        let serve: Rc<Serve> = Rc::new(|_, answer| _ = answer.send(Response::Buckets(Vec::new())));
+        live_here(1, &serve);
+        let answer = shards.call_on(1, status()).now_or_never();
+        assert!(matches!(answer, Some(Response::Buckets(_))), "{answer:?}");
+        assert!(
+            shards.call_on(0, status()).now_or_never().is_none(),
+            "the other one has a thread of its own"
+        );
+        drop(serve);
+        assert!(shards.call_on(1, status()).now_or_never().is_none(), "it has ended");
+    }
+
+    #[test]
+    fn a_fact_reaches_every_shard_but_its_own() {
+        let shards = Shards::new(3, 4);
+        shards.tell(&Fact::Directory(gramme_node::DataState::Complete), Some(1));
+        let arrived = |shard| shards.collect(shard, &mut Vec::new()).now_or_never().is_some();
+        assert_eq!([0, 1, 2].map(arrived), [true, false, true]);
+    }
+}

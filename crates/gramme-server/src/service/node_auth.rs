@@ -1,0 +1,41 @@
+//! How the nodes of a cluster prove themselves at each other's HTTP doors: with the cluster's secret, in a header that
+//! holds for a minute or two. So nodes can ask each other how they are, whatever tokens and users there are.
+
+use crate::peers::ClusterState;
+use crate::users::tokens::{hex, unhex};
+use gramme_core::NodeId;
+use ring::hmac::{HMAC_SHA256, Key, sign, verify};
+
+pub(crate) const HEADER: &str = "peer-proof";
+
+/// Returns the value of the header for a request that this node sends.
+pub(crate) fn proof(cluster: &ClusterState) -> String {
+    let said = said(cluster.hello.node, cluster.time_ms() / 1000);
+    format!("{said}.{}", hex(sign(&key(cluster), said.as_bytes()).as_ref()))
+}
+
+/// Returns whether another node of this cluster has sent this header lately.
+pub(crate) fn is_valid(cluster: &ClusterState, header: &[u8]) -> bool {
+    let Some((said, mac)) = std::str::from_utf8(header).ok().and_then(|text| text.rsplit_once('.')) else {
+        return false;
+    };
+    let Some(seconds) = said.rsplit_once('.').and_then(|(_, seconds)| seconds.parse::<u64>().ok()) else {
+        return false;
+    };
+    let age = (cluster.time_ms() / 1000).abs_diff(seconds);
+    age <= SECONDS_MAX
+        && unhex(mac.as_bytes()).is_some_and(|mac| verify(&key(cluster), said.as_bytes(), &mac).is_ok())
+}
+
+fn said(node: NodeId, seconds: u64) -> String {
+    format!("{node}.{seconds}")
+}
+
+/// The key of these proofs. It is made from the secret, which also signs other things.
+fn key(cluster: &ClusterState) -> Key {
+    let secret = Key::new(HMAC_SHA256, &cluster.secret);
+    Key::new(HMAC_SHA256, sign(&secret, b"gramme http peer proof 1").as_ref())
+}
+
+/// How far the clocks of two nodes may be apart, together with the way of the request.
+const SECONDS_MAX: u64 = 120;

@@ -1,0 +1,74 @@
+//! Adds, changes and removes users, for both doors. A node makes one change after the other, so that none of them is
+//! based on a user that another one is changing.
+
+use crate::service::{Service, failure_of};
+use crate::users::{DEFAULT, Known};
+use gramme_core::gossip::level::USERS_FROM;
+use gramme_core::gossip::user::User;
+use gramme_core::limits::REQUEST_MS;
+use gramme_node::request::{Request, Response};
+use gramme_wire::Failure;
+use std::sync::Arc;
+
+/// Why a user was not changed.
+pub(crate) enum Unchanged {
+    /// The user may not be changed so; one sentence says why.
+    Declined(String),
+    /// There is no such user.
+    Unknown(String),
+    /// The node could not do it.
+    Failed(Box<Failure>),
+}
+
+/// Changes a user. `change` gets the user, or `None` if there is none, and returns what becomes of it, again with
+/// `None` for no user, and whatever else the caller wants to know.
+pub(crate) async fn change<T>(
+    service: &Service,
+    name: &str,
+    change: impl FnOnce(Option<User>) -> Result<(Option<User>, T), Unchanged>,
+) -> Result<T, Unchanged> {
+    if name == DEFAULT {
+        return Err(Unchanged::Declined(
+            "the user default is the client that presents security.token: change that in the settings of the nodes"
+                .to_owned(),
+        ));
+    }
+    // Below that level the shard declines, and says why.
+    service.reaches_level(USERS_FROM).await;
+    let _turn = service.changes_of_users.lock().await;
+    let before = service.cluster.users.get(name).map(|known| User::clone(&known.user));
+    let (after, rest) = change(before.clone())?;
+    if after == before {
+        return Ok(rest);
+    }
+    check_administrator(service, name, after.as_ref()).map_err(Unchanged::Declined)?;
+    let request = Request::SetUser(name.to_owned(), after.map(Box::new));
+    match service.ask(REQUEST_MS, request).await {
+        Response::Published => Ok(rest),
+        Response::Declined(why) => Err(Unchanged::Declined(why)),
+        other => Err(Unchanged::Failed(failure_of(other))),
+    }
+}
+
+/// Returns the error for a user that does not exist.
+pub(crate) fn unknown(name: &str) -> Unchanged {
+    Unchanged::Unknown(format!("there is no user {name}: `gramme user list` shows all"))
+}
+
+/// Refuses a change after which nobody could change anything any more.
+fn check_administrator(service: &Service, name: &str, after: Option<&User>) -> Result<(), String> {
+    let can_enter = |user: &User| user.is_admin() && !user.tokens.is_empty();
+    let others = service.cluster.users.all();
+    let is_other_admin = |known: &Arc<Known>| known.name != name && can_enter(&known.user);
+    if service.token.is_some() || after.is_some_and(can_enter) || others.values().any(is_other_admin) {
+        return Ok(());
+    }
+    Err(match others.is_empty() {
+        true => format!(
+            "this node has no security.token, so the first user must be an administrator, or nobody could add another: begin with `gramme user add NAME admin`, and add {name} then"
+        ),
+        false => format!(
+            "{name} is the last administrator, and this node has no security.token: add another administrator first"
+        ),
+    })
+}

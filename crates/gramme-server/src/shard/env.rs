@@ -1,0 +1,266 @@
+//! The environment of a shard, made of tokio: the clock, random numbers, timers, tasks, peers and the disk.
+//!
+//! Each shard has its own, and only the shard's thread uses it.
+
+use crate::config::store::Store;
+use crate::os::random::Random;
+use crate::os::script_timer;
+use crate::peers::{ClusterState, Links, Relay};
+use crate::runtime::inbox::Inbox;
+use crate::runtime::mailbox::{Letter, Shards};
+use crate::telemetry::memory::MemoryGauge;
+use crate::telemetry::metrics::ShardMetrics;
+use bytes::Bytes;
+use gramme_commands::script::Meter;
+use gramme_core::NodeId;
+use gramme_core::limits::BEGIN_WITHOUT_MS;
+use gramme_core::notifications::Notifications;
+use gramme_node::data_state::Hearsay;
+use gramme_node::env::Task;
+use gramme_node::{Accounts, Event, Fact, Memory, Mono, Probe, Ring, Runtime};
+use gramme_storage::AnyEngine;
+use gramme_wire::Message;
+use gramme_wire::pubsub::Subject;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+pub(crate) struct TokioEnv {
+    /// The time when this process started, by [`boot_time`]. It is the same for all shards of the process.
+    start: Duration,
+    shard: usize,
+    shards: Shards,
+    cluster: Arc<ClusterState>,
+    inbox: Rc<Inbox>,
+    links: Rc<Links>,
+    relay: Rc<Relay>,
+    store: Store,
+    memory: Arc<MemoryGauge>,
+    metrics: Rc<ShardMetrics>,
+    random: Random,
+    script_ms: u64,
+}
+
+impl TokioEnv {
+    /// Makes the environment of shard `shard`.
+    #[expect(clippy::too_many_arguments, reason = "the parts of a shard, named once")]
+    pub(crate) fn new(
+        start: Duration,
+        shard: usize,
+        shards: Shards,
+        cluster: Arc<ClusterState>,
+        inbox: Rc<Inbox>,
+        links: Rc<Links>,
+        relay: Rc<Relay>,
+        store: Store,
+        memory: Arc<MemoryGauge>,
+        metrics: Rc<ShardMetrics>,
+        script_ms: u64,
+    ) -> TokioEnv {
+        TokioEnv {
+            start,
+            shard,
+            shards,
+            cluster,
+            inbox,
+            links,
+            relay,
+            store,
+            memory,
+            metrics,
+            random: Random::default(),
+            script_ms,
+        }
+    }
+}
+
+impl Runtime for TokioEnv {
+    fn now(&self) -> Mono {
+        mono(self.start)
+    }
+
+    fn wall_ms(&self) -> u64 {
+        wall_ms()
+    }
+
+    fn random(&self) -> u64 {
+        self.random.word()
+    }
+
+    fn sleep_until(&self, at: Mono) -> Task {
+        // A time that is centuries ahead is as good as never, and cannot overflow an instant.
+        let span =
+            Duration::from_nanos(at.0.min(u64::MAX / 4)).saturating_sub(Duration::from_nanos(self.now().0));
+        Box::pin(tokio::time::sleep(span))
+    }
+
+    fn spawn(&self, _name: &'static str, task: Task) {
+        tokio::task::spawn_local(task);
+    }
+
+    fn send(&self, to: NodeId, message: Message) -> bool {
+        let sent = self.links.send(to, &message);
+        if !sent {
+            self.metrics.dropped.inc();
+        }
+        sent
+    }
+
+    fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()> {
+        self.inbox.poll_take(cx, events, max)
+    }
+
+    fn tell_shards(&self, fact: Fact) {
+        self.shards.tell(&fact, Some(self.shard));
+    }
+
+    fn tell_shard(&self, shard: usize, fact: Fact) {
+        self.shards.post(shard, Letter::Event(Event::Fact(fact)));
+    }
+
+    fn yield_now(&self) -> Task {
+        Box::pin(tokio::task::yield_now())
+    }
+
+    fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {
+        if let Err(e) = std::thread::Builder::new().name("script".into()).spawn(work) {
+            tracing::warn!("a slow script is refused, since no thread can be started for it: {e}");
+        }
+    }
+
+    fn waits_for_threads(&self) -> bool {
+        false
+    }
+
+    fn script_meter(&self) -> Meter {
+        script_timer::start
+    }
+
+    fn script_ms(&self) -> u64 {
+        self.script_ms
+    }
+
+    fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) {
+        self.relay.publish_for_script(subject, channel, message);
+    }
+
+    fn subscribers(&self, subject: Subject, channel: &Bytes) -> u64 {
+        self.cluster.channels.receivers(subject, channel)
+    }
+
+    fn engine(&self) -> &dyn AnyEngine {
+        &self.store
+    }
+
+    fn memory(&self) -> Memory {
+        self.memory.read()
+    }
+
+    fn ring_is(&self, ring: Arc<Ring>) {
+        self.cluster.ring_is(ring);
+        tokio::task::spawn_local(verify_by_ring(self.cluster.clone(), self.shards.clone(), self.start));
+    }
+
+    fn accounts_are(&self, accounts: Accounts) {
+        self.cluster.users.set(accounts);
+    }
+
+    fn notifications(&self) -> Notifications {
+        self.cluster.channels.notifications()
+    }
+
+    fn notifications_are(&self, setting: Notifications) {
+        self.cluster.channels.set_notifications(setting);
+    }
+
+    fn probe(&self, probe: Probe) {
+        if let Probe::HintsAlarm(percent) = probe {
+            tracing::warn!(
+                percent,
+                "this node keeps {percent} % of the hints that storage.hints_mb allows a shard, or a partition of it has as many as may be: bring back the nodes they are for, see `gramme status`; beyond 100 % hints are refused and fewer copies are kept"
+            );
+        }
+        if probe == Probe::OnlyCopyDamaged {
+            tracing::error!(
+                "a stored record of which this node keeps the only copy cannot be read: what it held is gone. Readers of its key are told so; write the key again, which replaces it, and look at the disk. gramme_damaged_rows counts such records; with N of 2 or more they are mended from other nodes"
+            );
+        }
+        match probe {
+            Probe::NobodyToRefillFrom => tracing::error!(
+                "this node's store has lost records, and no other node has copies of them: what only this node had may be missing, or show an older value. The node serves all the rest. Restore a backup without --overwrite, which brings back what is missing, and look at the disk"
+            ),
+            Probe::Clock(ahead_ms) => self.cluster.clock_ahead_ms.store(ahead_ms, Ordering::Relaxed),
+            Probe::ClockOff(ahead_ms) => tracing::warn!(
+                ahead_ms,
+                "this machine's clock is {} s {} what most nodes' clocks say; this node goes by theirs: set it right, see `timedatectl`",
+                ahead_ms.unsigned_abs() / 1000,
+                if ahead_ms > 0 { "ahead of" } else { "behind" }
+            ),
+            Probe::LayoutContradicted(decree) => tracing::error!(
+                "two layouts are known for {decree}, which no sound cluster has: reads and writes go on, but nothing can be committed any more. Ask each node for its history, see `gramme cluster history`, and do not stop or empty a node before it is known who follows which"
+            ),
+            Probe::ClockRight => tracing::info!("this machine's clock agrees with most nodes' again"),
+            _ => {}
+        }
+        self.metrics.probe(probe);
+    }
+}
+
+/// Checks after a change of the ring whether this node's store is complete. A new ring may change which members must
+/// have met the store, and what is known of these members. For a while after the start, the node still waits for
+/// members from which nobody has ever heard, since they may be about to call.
+async fn verify_by_ring(cluster: Arc<ClusterState>, shards: Shards, start: Duration) {
+    let lived = boot_time().saturating_sub(start);
+    let patience = Duration::from_millis(BEGIN_WITHOUT_MS).saturating_sub(lived);
+    if !patience.is_zero() {
+        look_at_ring(&cluster, &shards, false).await;
+        tokio::time::sleep(patience).await;
+    }
+    look_at_ring(&cluster, &shards, true).await;
+}
+
+async fn look_at_ring(cluster: &ClusterState, shards: &Shards, may_begin: bool) {
+    let mut identity = cluster.identity.lock().await;
+    let ring = cluster.ring();
+    let members = ring.newest.members();
+    let unheard = members.iter().filter(|member| may_begin && ring.unheard.contains(&member.id));
+    let hearsay = Hearsay {
+        unheard: unheard
+            .map(|member| (member.id, format!("{} at {}", member.name, member.address)))
+            .collect(),
+        agreeing: ring.agreeing.clone(),
+    };
+    match identity.members_are(members.iter().map(|member| member.id), hearsay).await {
+        Ok(Some(state)) => shards.tell(&Fact::Directory(state), None),
+        Ok(None) => {}
+        Err(e) => {
+            tracing::warn!("this node could not record that its store is whole, and tries again: {e}")
+        }
+    }
+}
+
+/// Returns the time by the clock of all shards of a process that started at `start`.
+pub(crate) fn mono(start: Duration) -> Mono {
+    Mono(u64::try_from(boot_time().saturating_sub(start).as_nanos()).unwrap_or(u64::MAX))
+}
+
+/// Returns the time since this machine started. Unlike an `Instant` it also counts while the machine is suspended. So a
+/// node notices that it was suspended, and refuses the writes that waited in its sockets.
+pub(crate) fn boot_time() -> Duration {
+    let time = rustix::time::clock_gettime(CLOCK);
+    Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32)
+}
+
+#[cfg(target_os = "linux")]
+const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
+
+/// Returns the milliseconds since 1970 by the wall clock, or 0 if the clock shows an earlier time.
+pub(crate) fn wall_ms() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
+}

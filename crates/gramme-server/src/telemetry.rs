@@ -1,0 +1,11 @@
+//! What a node reports about itself: metrics, logs and health.
+
+pub(crate) mod audit;
+pub(crate) mod health;
+pub(crate) mod host_report;
+pub mod load;
+pub mod logs;
+pub(crate) mod memory;
+pub(crate) mod metrics;
+pub(crate) mod outage;
+pub(crate) mod tally;

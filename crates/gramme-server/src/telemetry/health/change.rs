@@ -1,0 +1,189 @@
+//! Finds what blocks a change of the ring, and says what an administrator can do about it.
+
+use super::problems::{Problem, problem};
+use crate::text::figures::counted;
+use serde_json::Value as Json;
+use std::collections::BTreeSet;
+
+/// Returns the problems of a change, the worst first. `change` is that of the overview, and `described` are the members
+/// as the asked node describes them.
+pub(super) fn problems(change: &Json, described: &[Json]) -> Vec<Problem> {
+    let layout = &change["layout"];
+    let mut found: Vec<Problem> = contradiction(layout).into_iter().collect();
+    let culprits = held_up_by(change, described);
+    if !culprits.is_empty() {
+        found.push(held_up(layout, &culprits));
+    }
+    if layout["changing"] == true {
+        found.extend(paused(change));
+    }
+    found.extend(unfinished(change, &culprits));
+    found
+}
+
+/// Returns the names of the nodes that are down and keep the ring from changing: those that the change waits for, and
+/// those from which a new home has yet to fetch data.
+pub(super) fn held_up_by(change: &Json, described: &[Json]) -> BTreeSet<String> {
+    let layout = &change["layout"];
+    if layout["changing"] != true {
+        return BTreeSet::new();
+    }
+    let is_down = |node: &&Json| {
+        described.iter().any(|member| member["id"] == node["node"] && member["health"] == "down")
+    };
+    let list = |nodes: &Json| nodes.as_array().cloned().unwrap_or_default();
+    let filling = list(&change["transfers"]).into_iter().filter(|node| node["coming"].as_u64() > Some(0));
+    let sources = filling.flat_map(|node| list(&node["from"]));
+    let awaited: Vec<Json> = list(&layout["awaited"]).into_iter().chain(sources).collect();
+    awaited.iter().filter(is_down).filter_map(|node| Some(node["name"].as_str()?.to_owned())).collect()
+}
+
+fn held_up(layout: &Json, culprits: &BTreeSet<String>) -> Problem {
+    let names: Vec<&str> = culprits.iter().map(String::as_str).collect();
+    let first = names[0];
+    let be = if names.len() == 1 { "is" } else { "are" };
+    let lost = if names_of(&layout["leaving"]).contains(first) {
+        format!("gramme cluster leave {first} --lost")
+    } else {
+        format!("gramme cluster leave {first} --lost (or replace {first} NEW), plan and commit")
+    };
+    problem(
+        format!("it cannot go on changing as long as {} {be} down", names.join(", ")),
+        format!(
+            "start it again; if it is lost for good, {lost}; gramme cluster abort goes back to the layout before"
+        ),
+    )
+}
+
+/// Finds a removed node that does not answer, although it has not handed over everything. `culprits` were named already.
+fn unfinished(change: &Json, culprits: &BTreeSet<String>) -> Option<Problem> {
+    let silent = change["transfers"].as_array()?.iter().filter(|node| node["error"].is_string());
+    let leaving = names_of(&change["layout"]["leaving"]);
+    let mut silent = silent.filter_map(|node| node["name"].as_str());
+    let name = silent.find(|name| leaving.contains(name) && !culprits.contains(*name))?;
+    Some(problem(
+        format!("{name} was removed, and does not answer before it has handed over all it had"),
+        format!(
+            "start it again, and stop it when it is named no more; if it is lost for good, gramme cluster leave {name} --lost"
+        ),
+    ))
+}
+
+pub(super) fn names_of(nodes: &Json) -> BTreeSet<&str> {
+    nodes.as_array().into_iter().flatten().filter_map(|node| node["name"].as_str()).collect()
+}
+
+/// Finds two different layouts with the same number. From then on nobody can commit a layout, and nobody should.
+fn contradiction(layout: &Json) -> Option<Problem> {
+    let version = layout["contradiction"]["version"].as_u64()?;
+    Some(problem(
+        format!("two layouts bear the number {version}, so that nothing can be committed any more"),
+        "ask each node for its history (gramme cluster history --node URL) to see who follows which; reads and writes go on; do not stop or empty a node before that is known",
+    ))
+}
+
+fn paused(change: &Json) -> Option<Problem> {
+    let nodes = change["transfers"].as_array()?.iter().filter(|node| node["paused"] == true);
+    let names: BTreeSet<&str> = nodes.filter_map(|node| node["name"].as_str()).collect();
+    let names: Vec<&str> = names.into_iter().collect();
+    (!names.is_empty()).then(|| {
+        problem(
+            format!(
+                "transfers are paused at {}: {}",
+                counted(names.len() as u64, "node", "nodes"),
+                names.join(", ")
+            ),
+            "gramme transfers resume",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn found(changing: bool, health: &str, paused: bool, contradiction: Json) -> Vec<String> {
+        let change = json!({
+            "layout": {
+                "changing": changing, "awaited": [{ "node": "03", "name": "n3" }, { "node": "04", "name": "n4" }],
+                "contradiction": contradiction,
+            },
+            "transfers": [{ "name": "n4", "paused": paused }, { "name": "n3", "error": "it does not answer" }],
+        });
+        let described = [json!({ "id": "03", "health": health }), json!({ "id": "04", "health": "up" })];
+        problems(&change, &described)
+            .into_iter()
+            .map(|one| format!("{} / {}", one.what, one.remedy))
+            .collect()
+    }
+
+    #[test]
+    fn a_change_that_goes_on_is_no_problem() {
+        assert_eq!(found(true, "up", false, Json::Null), [""; 0]);
+        assert_eq!(found(false, "down", true, Json::Null), [""; 0], "nothing waits for it");
+    }
+
+    #[test]
+    fn the_node_that_holds_it_up_is_named_with_every_way_on() {
+        let stuck = found(true, "down", false, Json::Null);
+        assert!(stuck[0].starts_with("it cannot go on changing as long as n3 is down"), "{stuck:?}");
+        for way in ["start it again", "leave n3 --lost", "replace n3 NEW", "abort"] {
+            assert!(stuck[0].contains(way), "{stuck:?}");
+        }
+        let paused = found(true, "up", true, Json::Null);
+        assert_eq!(paused, ["transfers are paused at 1 node: n4 / gramme transfers resume"]);
+    }
+
+    /// The dead node has nothing to fetch itself, so nobody waits for its report.
+    #[test]
+    fn a_dead_node_from_which_a_new_home_fetches_is_named_instead_of_the_new_home() {
+        let change = json!({
+            "layout": { "changing": true, "awaited": [{ "node": "04", "name": "n4" }], "leaving": [] },
+            "transfers": [{
+                "node": "04", "name": "n4", "coming": 167, "paused": false,
+                "from": [{ "node": "01", "name": "n1" }, { "node": "02", "name": "n2" }],
+            }],
+        });
+        let health = |id: &str, health: &str| json!({ "id": id, "health": health });
+        let described = [health("01", "down"), health("02", "up"), health("04", "up")];
+        let found = problems(&change, &described);
+        assert!(found[0].what.ends_with("as long as n1 is down"), "{found:?}");
+        assert_eq!(held_up_by(&change, &described[1..]), BTreeSet::new());
+    }
+
+    #[test]
+    fn a_removed_node_that_never_comes_back_can_be_given_up() {
+        let change = |changing: bool| {
+            json!({
+                "layout": {
+                    "changing": changing, "awaited": [{ "node": "01", "name": "n1" }],
+                    "leaving": [{ "node": "01", "name": "n1" }],
+                },
+                "transfers": [{ "node": "01", "name": "n1", "error": "connection refused" }],
+            })
+        };
+        for (changing, says) in
+            [(true, "as long as n1 is down"), (false, "n1 was removed, and does not answer")]
+        {
+            let found = problems(&change(changing), &[json!({ "id": "01", "health": "down" })]);
+            let [one] = &found[..] else { panic!("{found:?}") };
+            assert!(one.what.contains(says), "{one:?}");
+            assert!(one.remedy.contains("gramme cluster leave n1 --lost"), "{one:?}");
+            assert!(!one.remedy.contains("replace"), "others have its share: {one:?}");
+        }
+    }
+
+    #[test]
+    fn two_layouts_under_one_number_are_told_before_all_else() {
+        let found = found(true, "down", true, json!({ "version": 5, "lineage": 0 }));
+        assert_eq!(found.len(), 3);
+        assert!(found[0].starts_with("two layouts bear the number 5"), "{found:?}");
+    }
+
+    #[test]
+    fn a_node_that_cannot_tell_of_the_ring_has_no_problem_to_tell() {
+        assert!(problems(&json!({ "error": "too late" }), &[]).is_empty());
+        assert!(problems(&Json::Null, &[]).is_empty());
+    }
+}

@@ -1,0 +1,475 @@
+//! Finds the problems of a node, and says for each what an administrator can do. If a problem mends itself, the text
+//! says so.
+
+use super::{Member, State, is_filling, memory};
+use crate::text::figures::{bytes, counted, span};
+use gramme_core::gossip::level::NUMBERS_FROM;
+use gramme_core::limits::CLOCKS_AGREE_MS;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+
+/// A problem that an administrator should know of.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Problem {
+    pub(super) what: String,
+    pub(super) remedy: String,
+}
+
+impl Problem {
+    pub(super) fn json(&self) -> Json {
+        json!({ "what": self.what, "remedy": self.remedy })
+    }
+}
+
+pub(super) fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Problem {
+    Problem { what: what.into(), remedy: remedy.into() }
+}
+
+/// What the problems of one member depend on besides the member.
+pub(super) struct Cluster<'a> {
+    pub(super) nodes: u64,
+    /// The number of copies of each key.
+    pub(super) copies: u64,
+    pub(super) is_slow: bool,
+    /// The names of the removed nodes that still hand over what they have.
+    pub(super) leaving: &'a BTreeSet<&'a str>,
+    /// The names of the nodes that are reported together, as an outage.
+    pub(super) in_outage: &'a BTreeSet<&'a str>,
+}
+
+/// Returns the problems of a member, the worst first.
+pub(super) fn of(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
+    let copies = cluster.copies;
+    let mut found: Vec<Problem> = of_state(member, cluster).into_iter().collect();
+    found.extend(member.told.as_ref().ok().and_then(certificate));
+    found.extend(prevents_rounds(member));
+    // Skips the other problems of a member that does not serve, since they follow from that.
+    if let (true, Ok(says)) = (member.state.serves(), member.told) {
+        found.extend(memory::find(says));
+        found.extend(damaged_rows(says, copies));
+        found.extend(damaged_partitions(says, copies));
+        found.extend(clock(says));
+        found.extend(hints(says));
+        found.extend(lag(says));
+        found.extend(tombstones(says, &(cluster.leaving | cluster.in_outage)));
+        found.extend(keeps_tombstones(says));
+        found.extend(audits(says));
+        found.extend(crowded_keys(says));
+    }
+    found
+}
+
+/// Finds what keeps the cluster from running Redis commands in rounds. Formats belong to the whole cluster, so they are reported
+/// for the asked node alone.
+fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
+    const EFFECT: &str =
+        "so Redis scripts, transactions and commands over several keys are not atomic at any node";
+    if member.described["without_rounds"] == true {
+        return Some(problem(
+            format!("it runs an earlier release, {EFFECT}"),
+            "upgrade it: see docs/upgrade.md",
+        ));
+    }
+    let level = member.told.as_ref().ok()?["node"]["level"].as_u64()?;
+    (member.described["self"] == true && level < NUMBERS_FROM.into()).then(|| {
+        problem(
+            format!("the cluster uses the formats of an earlier release, {EFFECT}"),
+            "run gramme cluster upgrade once all nodes have this release",
+        )
+    })
+}
+
+/// Finds a clock that differs too much from what most members' clocks say.
+fn clock(says: &Json) -> Option<Problem> {
+    let ahead_ms = says["node"]["clock"]["ahead_ms"].as_i64()?;
+    let off_ms = ahead_ms.unsigned_abs();
+    let way = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    (off_ms > CLOCKS_AGREE_MS).then(|| {
+        problem(
+            format!(
+                "its clock is {} {way} what most nodes' clocks say; it goes by theirs",
+                span(off_ms / 1000)
+            ),
+            "set its clock right, and keep a time service running there",
+        )
+    })
+}
+
+fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
+    let says = member.told.as_ref().unwrap_or(&Json::Null);
+    let has_fallbacks = cluster.nodes > cluster.copies;
+    Some(match member.state {
+        State::Up | State::Filling | State::Suspect => return None,
+        State::Down if cluster.leaving.contains(member.name) => problem(
+            "it is down, and has yet to leave",
+            format!("start it again; if it is lost for good, gramme cluster leave {} --lost", member.name),
+        ),
+        State::Down if has_fallbacks => problem(
+            "it is down; other nodes take its place, and keep what it misses as hints",
+            "start it again, and they hand them over; if its disk is lost, start it with an empty directory, and it is refilled; if the machine is gone for good, replace it (gramme cluster replace)",
+        ),
+        State::Down => problem(
+            "it is down; with as many nodes as copies, no other node takes its place",
+            "start it again, and it fetches what it missed from the others; if its disk is lost, start it with an empty directory, and it is refilled; if the machine is gone for good, replace it (gramme cluster replace)",
+        ),
+        State::CutOff => problem(
+            "its HTTP door answers, but the asked node does not reach it as a peer",
+            "look at the network between their peer addresses",
+        ),
+        State::NoAnswer => no_answer(member),
+        State::Unproven => unproven(says),
+        State::Stopping => problem("it is shutting down", "start it again when you are done with it"),
+        State::Slow if cluster.is_slow => problem(
+            "it answers over ten times slower than usual, as most nodes do",
+            "look at the load of the machines, and at the network between them",
+        ),
+        State::Slow => problem(
+            "it is over ten times slower than its neighbours, or fails where they do not: it is read last, coordinates nothing and still gets every write",
+            "look at its disk, its load and its network",
+        ),
+        State::DiskStalls => {
+            problem("its own syncs take over ten times as long as usual", "look at its disk")
+        }
+        State::Broken => problem(
+            format!("its store is broken: {}", says["store"]["broken"].as_str().unwrap_or_default()),
+            if cluster.copies == 1 {
+                "start it again; if that does not help, start it with an empty directory and restore from a backup"
+            } else {
+                "start it again; if that does not help, start it with an empty directory, and it is refilled"
+            },
+        ),
+        // Full memory has a problem of its own.
+        State::Full if says["store"]["full"] != true => return None,
+        State::Full => problem(
+            "its disk has no room: it takes only reads and deletes",
+            "delete what you can spare, or make room on the disk",
+        ),
+    })
+}
+
+/// Names what keeps the asked node from a door: a certificate that is not for its address, or the address itself.
+fn no_answer(member: &Member<'_>) -> Problem {
+    let http = member.described["http"].as_str().unwrap_or("an unknown address");
+    let why = member.told.as_ref().err().map_or("it does not answer", String::as_str);
+    problem(
+        format!("the asked node reaches it as a peer, but not its HTTP door at {http}: {why}"),
+        if why.contains("certificate") {
+            "give it a certificate for the address at which the others reach it (gramme cluster cert renew --host); docs/membership.md has the steps for a machine with another address"
+        } else {
+            "see that listen.http there is an address that the others can use; if the machine got another address and the node listens everywhere, set listen.advertise there"
+        },
+    )
+}
+
+fn unproven(says: &Json) -> Problem {
+    let lacking = refilling(says);
+    if !lacking.is_empty() {
+        problem(
+            format!(
+                "it has lost data, so reads do not count its \"not found\" until it is refilled: {lacking}"
+            ),
+            "wait, and keep the nodes up that it is refilled from",
+        )
+    } else if says["node"]["trust"] != "proving" {
+        problem("it has just started, and asks the others what they remember of it", "wait a moment")
+    } else {
+        problem(
+            "its store is new, and not every other member has answered it yet",
+            "start the members that are down; a machine that never started is not waited for, once most others are there",
+        )
+    }
+}
+
+/// Says how many partitions are being refilled, and from which nodes they still need data.
+fn refilling(says: &Json) -> String {
+    let partitions = says["refilling"].as_array().map_or(&[][..], Vec::as_slice);
+    if partitions.is_empty() {
+        return String::new();
+    }
+    let from = partitions.iter().flat_map(|partition| partition["from"].as_array().into_iter().flatten());
+    let from: BTreeSet<&str> = from.filter_map(Json::as_str).collect();
+    let from: Vec<&str> = from.into_iter().collect();
+    format!(
+        "{} still need data from {}",
+        counted(partitions.len() as u64, "partition", "partitions"),
+        from.join(", ")
+    )
+}
+
+/// Finds a certificate that peers refuse, or will soon.
+fn certificate(says: &Json) -> Option<Problem> {
+    let found = &says["machine"]["certificate"]["problem"];
+    Some(problem(found["what"].as_str()?, found["remedy"].as_str()?))
+}
+
+fn damaged_rows(says: &Json, copies: u64) -> Option<Problem> {
+    let rows = says["store"]["damaged_rows"].as_u64().filter(|rows| *rows > 0)?;
+    let rows = counted(rows, "row", "rows");
+    Some(if copies == 1 {
+        problem(
+            format!("{rows} cannot be read, and there is no other copy"),
+            "look at the disk, and write their keys again: `gramme repair status` names some",
+        )
+    } else {
+        problem(
+            format!("{rows} cannot be read; other nodes answer for them, and they are mended from there"),
+            "look at the disk",
+        )
+    })
+}
+
+fn damaged_partitions(says: &Json, copies: u64) -> Option<Problem> {
+    let partitions = says["store"]["damaged_partitions"].as_u64().filter(|partitions| *partitions > 0)?;
+    let partitions = counted(partitions, "partition", "partitions");
+    // A log knows the keys of its damaged rows, so each is mended or written again by itself.
+    if says["store"]["engine"] == "log" {
+        return (copies == 1).then(|| {
+            problem(
+                format!("lists and backups of {partitions} with damaged rows are refused"),
+                "write or delete the keys that `gramme repair status` names",
+            )
+        });
+    }
+    Some(if copies == 1 {
+        problem(
+            format!(
+                "parts of its store cannot be read, in {partitions}, and lists and backups of them are refused"
+            ),
+            "there is no other copy: move its data directory away, start it, and restore from a backup",
+        )
+    } else {
+        problem(
+            format!(
+                "parts of its store cannot be read, in {partitions}; other nodes answer for them, but a node that needs all data from this one waits"
+            ),
+            "stop it, move its data directory away and start it, and it is refilled",
+        )
+    })
+}
+
+/// Finds hints that take much space, or that have waited for long.
+fn hints(says: &Json) -> Option<Problem> {
+    let figure = |key: &str| says["node"][key].as_u64().unwrap_or(0);
+    let (held, max) = (figure("hint_bytes"), figure("hint_bytes_max"));
+    let old_ms = figure("hint_oldest_ms");
+    if says["node"]["hint_alarm"] == true {
+        return Some(problem(
+            format!(
+                "it keeps {} of at most {} for nodes that are away; beyond that it keeps nothing more for them",
+                bytes(held),
+                bytes(max)
+            ),
+            "bring them back, or raise storage.hints_mb",
+        ));
+    }
+    (old_ms >= HINTS_OLD_MS).then(|| {
+        problem(
+            format!(
+                "it has kept {} for {} for nodes that are away",
+                counted(figure("hints"), "hint", "hints"),
+                span(old_ms / 1000)
+            ),
+            "bring them back",
+        )
+    })
+}
+
+/// Finds writes that a home has lacked for long although another home has them. Homes compare every few seconds, so
+/// this should not happen, unless the home still receives them because the ring changes.
+fn lag(says: &Json) -> Option<Problem> {
+    if is_filling(says) {
+        return None;
+    }
+    let behind = says["behind"].as_array()?;
+    let known_for = |lag: &&Json| lag["known_for_ms"].as_u64().unwrap_or(0);
+    let longest = behind.iter().max_by_key(known_for).filter(|lag| known_for(lag) > LAG_MS)?;
+    let unseen: u64 = behind.iter().filter_map(|lag| lag["unseen"].as_u64()).sum();
+    let peer = longest["peer"].as_str().unwrap_or_default();
+    Some(problem(
+        format!(
+            "it has not seen {} that other homes have; {peer} has had some for {}",
+            counted(unseen, "write", "writes"),
+            span(known_for(&longest) / 1000)
+        ),
+        format!("see that it and {peer} reach each other; it fetches them by itself"),
+    ))
+}
+
+/// Finds tombstones that cannot be removed, and the nodes that have not seen them. Removed nodes and outages are
+/// reported elsewhere.
+fn tombstones(says: &Json, reported: &BTreeSet<&str>) -> Option<Problem> {
+    let blocking = says["store"]["reclaim_blocked_by"].as_array()?.iter().filter_map(Json::as_str);
+    let blocking: Vec<&str> = blocking.filter(|name| !reported.contains(name)).collect();
+    let count = says["store"]["tombstones"].as_u64().filter(|count| *count > 0)?;
+    let have = if blocking.len() == 1 { "has" } else { "have" };
+    let first = blocking.first()?;
+    Some(problem(
+        format!(
+            "it keeps {} until {} {have} seen them",
+            counted(count, "tombstone", "tombstones"),
+            blocking.join(" and ")
+        ),
+        format!(
+            "they go once it is up and has taken what it missed; if {first} is lost for good, replace it (gramme cluster replace)"
+        ),
+    ))
+}
+
+/// Finds a node of release 5feb7bb that keeps tombstones for ever, as its `storage.reclaim = false` says.
+fn keeps_tombstones(says: &Json) -> Option<Problem> {
+    (says["store"]["reclaim"] == false).then(|| {
+        problem(
+            "it runs an earlier release that keeps tombstones for ever; newer nodes cannot compare their copies with its own",
+            "upgrade it: see docs/upgrade.md",
+        )
+    })
+}
+
+/// Finds audits that are long overdue. Audits run regularly, so this means that two homes cannot compare what they
+/// hold.
+fn audits(says: &Json) -> Option<Problem> {
+    let figure = |key: &str| says["audits"][key].as_u64();
+    let oldest_ms = figure("oldest_ms")?;
+    let is_overdue = oldest_ms > AUDITS_OVERDUE * figure("interval_ms")?.max(60_000);
+    is_overdue.then(|| {
+        problem(
+            format!(
+                "some of its partitions were last found the same at another home {} ago",
+                span(oldest_ms / 1000)
+            ),
+            "`gramme repair status` says where",
+        )
+    })
+}
+
+/// Finds keys that have nearly as many values as their bucket allows. Beyond that, writes without a context are refused.
+fn crowded_keys(says: &Json) -> Option<Problem> {
+    let buckets = says["conflicts"]["buckets"].as_array()?.iter();
+    let mut crowded = buckets.filter_map(|told| Some((told["bucket"].as_str()?, told["crowded"].as_u64()?)));
+    let (bucket, keys) = crowded.find(|(_, keys)| *keys > 0)?;
+    Some(problem(
+        format!(
+            "bucket {bucket} has {} with nearly as many values as it allows (siblings_max); at the limit, writes without a context are refused",
+            counted(keys, "key", "keys")
+        ),
+        format!(
+            "gramme ls {bucket} --conflicts names them; read each key, and write one value with the context of that read"
+        ),
+    ))
+}
+
+const HINTS_OLD_MS: u64 = 3_600_000;
+/// Audits are a problem after this many intervals without a successful one.
+const AUDITS_OVERDUE: u64 = 4;
+/// How long a home may lack a write before this is a problem. Until then the home is about to receive the write.
+const LAG_MS: u64 = 15_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn what(found: Option<Problem>) -> Option<String> {
+        found.map(|problem| problem.what)
+    }
+
+    #[test]
+    fn a_node_that_is_refilled_or_lags_says_from_whom() {
+        let says = json!({
+            "refilling": [
+                { "partition": 3, "from": ["n1", "n2"] },
+                { "partition": 9, "from": ["n2"] },
+            ],
+            "behind": [
+                { "partition": 3, "peer": "n1", "unseen": 4, "known_for_ms": 2_000 },
+                { "partition": 7, "peer": "n2", "unseen": 5, "known_for_ms": 65_000 },
+            ],
+        });
+        assert_eq!(refilling(&says), "2 partitions still need data from n1, n2");
+        let words = "it has not seen 9 writes that other homes have; n2 has had some for 1 min";
+        assert_eq!(what(lag(&says)).as_deref(), Some(words));
+        let well =
+            json!({ "refilling": [], "behind": [{ "peer": "n1", "unseen": 4, "known_for_ms": 2_000 }] });
+        assert_eq!((refilling(&well), lag(&well)), (String::new(), None));
+        let mut fills = says;
+        (fills["refilling"], fills["node"]["filling"]) = (json!([]), 3.into());
+        assert_eq!(lag(&fills), None, "what it lacks is on its way");
+    }
+
+    #[test]
+    fn tombstones_that_wait_for_somebody_are_told_with_the_name() {
+        let says =
+            |count: u64, by: &[&str]| json!({ "store": { "tombstones": count, "reclaim_blocked_by": by } });
+        let words = "it keeps 3 tombstones until n1 has seen them";
+        let found =
+            |says: Json, leaving: &[&str]| what(tombstones(&says, &leaving.iter().copied().collect()));
+        assert_eq!(found(says(3, &["n1"]), &[]).as_deref(), Some(words));
+        let words = "it keeps 3 tombstones until n1 and n2 have seen them";
+        assert_eq!(found(says(3, &["n1", "n2"]), &[]).as_deref(), Some(words));
+        assert_eq!((found(says(0, &["n1"]), &[]), found(says(3, &[]), &[])), (None, None));
+        assert_eq!(found(says(3, &["n1"]), &["n1"]), None, "it is about to leave, and has them soon");
+    }
+
+    #[test]
+    fn what_keeps_scripts_from_being_atomic_is_named() {
+        let found = |described: Json, level: u64| {
+            let told = Ok(json!({ "node": { "level": level } }));
+            what(prevents_rounds(&Member { name: "n", described: &described, told: &told, state: State::Up }))
+        };
+        assert!(
+            found(json!({ "without_rounds": true }), 2).unwrap().starts_with("it runs an earlier release")
+        );
+        assert!(found(json!({ "self": true }), 1).unwrap().starts_with("the cluster uses the formats"));
+        assert_eq!((found(json!({ "self": true }), 2), found(json!({ "self": false }), 1)), (None, None));
+    }
+
+    #[test]
+    fn audits_that_are_long_overdue_are_worth_a_word() {
+        let says = |oldest_ms: u64| json!({ "audits": { "oldest_ms": oldest_ms, "interval_ms": 300_000 } });
+        assert_eq!(audits(&says(1_200_000)), None);
+        let words = "some of its partitions were last found the same at another home 2 h ago";
+        assert_eq!(what(audits(&says(7_200_000))).as_deref(), Some(words));
+    }
+
+    #[test]
+    fn keys_that_soon_take_no_more_writes_are_told_with_their_bucket() {
+        let says = |crowded: u64| {
+            json!({ "conflicts": { "buckets": [
+                { "bucket": "carts", "keys": 7, "crowded": 0 }, { "bucket": "notes", "keys": 3, "crowded": crowded },
+            ] } })
+        };
+        assert_eq!(what(crowded_keys(&says(0))), None, "a conflict is no problem of the cluster");
+        assert!(what(crowded_keys(&says(1))).unwrap().starts_with("bucket notes has 1 key with nearly"));
+    }
+
+    #[test]
+    fn hints_are_told_once_they_are_many_or_old() {
+        let says = |alarm: bool, oldest_ms: u64| {
+            json!({ "node": {
+                "hints": 7, "hint_bytes": 900 << 20, "hint_bytes_max": 1 << 30, "hint_oldest_ms": oldest_ms,
+                "hint_alarm": alarm,
+            } })
+        };
+        assert_eq!(hints(&says(false, 60_000)), None);
+        let many = what(hints(&says(true, 60_000))).unwrap();
+        assert!(many.starts_with("it keeps 900 MiB of at most 1.0 GiB"), "{many}");
+        let old = what(hints(&says(false, 7_200_000)));
+        assert_eq!(old.as_deref(), Some("it has kept 7 hints for 2 h for nodes that are away"));
+    }
+
+    #[test]
+    fn a_node_may_have_several_problems_and_each_says_what_to_do() {
+        let told = Ok(json!({
+            "node": { "hint_alarm": true },
+            "store": { "full": true, "damaged_rows": 2, "damaged_partitions": 1 },
+        }));
+        let described = json!({});
+        let member = Member { name: "n", described: &described, told: &told, state: State::Full };
+        for copies in [1, 3] {
+            let none = &BTreeSet::new();
+            let found =
+                of(&member, &Cluster { nodes: 5, copies, is_slow: false, leaving: none, in_outage: none });
+            assert_eq!(found.len(), 4, "{found:#?}");
+            assert!(found.iter().all(|problem| !problem.remedy.is_empty()));
+        }
+    }
+}

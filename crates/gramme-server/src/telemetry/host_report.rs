@@ -1,0 +1,131 @@
+//! Reports on the machine of a node: its clock, its disk, its limits, and the doors that other machines can reach
+//! without a token or TLS. The node reports these itself, because an administrator seldom sits at the machine.
+
+use crate::config::settings::Settings;
+use crate::config::tls::{Term, Tls};
+use gramme_core::{Layout, NodeId, PartitionId};
+use rustix::process::{Resource, getrlimit};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The settings that this report needs, and the results of their check.
+pub(crate) struct HostReport {
+    data_dir: PathBuf,
+    reserve_bytes: u64,
+    /// The doors that other machines can reach without a token or TLS, one sentence each.
+    open_doors: Vec<String>,
+    tls: Option<Tls>,
+}
+
+impl HostReport {
+    /// Keeps the settings that the report needs, the warnings that their check gave, and the certificate, if the node
+    /// has one.
+    pub(crate) fn new(settings: &Settings, warnings: Vec<String>, tls: Option<Tls>) -> HostReport {
+        let reserve_bytes = u64::from(settings.reserve_mb) << 20;
+        let data_dir = settings.data_dir.clone();
+        HostReport { data_dir, reserve_bytes, open_doors: warnings, tls }
+    }
+
+    /// Returns the `machine` part of the status. A figure that the system does not give is null. The clock is read
+    /// last, so that a client that compares it with its own errs by as little as possible.
+    pub(crate) async fn json(&self) -> Value {
+        let disk = self.disk().await;
+        let files_max = getrlimit(Resource::Nofile).current;
+        json!({
+            "disk_bytes": disk.map(|disk| disk.bytes),
+            "disk_free_bytes": disk.map(|disk| disk.free_bytes),
+            "disk_reserve_bytes": self.reserve_bytes,
+            "files_max": files_max,
+            "open_doors": self.open_doors,
+            "certificate": self.tls.as_ref().map(Tls::json),
+            "time_ms": crate::shard::env::wall_ms(),
+        })
+    }
+
+    /// Returns how long the TLS certificates in use are valid: first that of the node, then the one for clients alone.
+    pub(crate) fn certificates(&self) -> Vec<Term> {
+        self.tls.as_ref().map(Tls::terms).unwrap_or_default()
+    }
+
+    /// Asks for the free space on another thread and with a time limit, since a call to a file system that hangs does
+    /// not return.
+    pub(crate) async fn disk(&self) -> Option<Disk> {
+        let path = self.data_dir.clone();
+        let asked = tokio::task::spawn_blocking(move || rustix::fs::statvfs(path));
+        let space = tokio::time::timeout(DISK_PATIENCE, asked).await.ok()?.ok()?.ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
+        Some(Disk {
+            bytes: bytes(space.f_blocks),
+            free_bytes: bytes(space.f_bavail),
+            reserve_bytes: self.reserve_bytes,
+        })
+    }
+}
+
+/// The file system of the data directory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Disk {
+    pub(crate) bytes: u64,
+    pub(crate) free_bytes: u64,
+    /// With less free space than this, the node refuses writes.
+    pub(crate) reserve_bytes: u64,
+}
+
+/// Counts how the copies of a layout are spread over zones: the partitions that lose all copies if one zone fails, and
+/// for each zone the partitions that lose a majority of them.
+pub(crate) fn spread_json(layout: &Layout) -> Value {
+    let zones: BTreeMap<NodeId, &str> =
+        layout.members().iter().map(|member| (member.id, &*member.zone)).collect();
+    let mut in_one_zone = 0;
+    let mut majorities: BTreeMap<&str, u64> = BTreeMap::new();
+    for partition in 0..layout.partitions() {
+        let homes = layout.homes(PartitionId(partition as u16));
+        let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
+        for zone in homes.iter().filter_map(|home| zones.get(home)) {
+            *copies.entry(zone).or_default() += 1;
+        }
+        in_one_zone += u64::from(copies.len() == 1);
+        for (zone, _) in copies.iter().filter(|(_, held)| 2 * **held > homes.len()) {
+            *majorities.entry(zone).or_default() += 1;
+        }
+    }
+    let zones: BTreeSet<&str> = zones.into_values().collect();
+    json!({ "zones": zones.len(), "in_one_zone": in_one_zone, "majorities": majorities })
+}
+
+const DISK_PATIENCE: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gramme_core::Member;
+
+    fn layout(zones: &[&str], n: usize) -> Layout {
+        let member = |(at, zone): (usize, &&str)| Member {
+            id: NodeId(at as u64 + 1),
+            name: format!("n{at}"),
+            address: format!("h{at}:1"),
+            http: String::new(),
+            zone: (*zone).to_owned(),
+            weight: 1,
+        };
+        let members = zones.iter().enumerate().map(member).collect();
+        Layout::first(members, n, 16).unwrap_or_else(|bad| panic!("{bad:?}"))
+    }
+
+    #[test]
+    fn what_the_loss_of_a_zone_would_take_is_counted() {
+        let spread = |zones: &[&str], n| spread_json(&layout(zones, n));
+        assert_eq!(spread(&["a", "b", "c"], 3), json!({ "zones": 3, "in_one_zone": 0, "majorities": {} }));
+        assert_eq!(
+            spread(&["a", "a", "a"], 3),
+            json!({ "zones": 1, "in_one_zone": 16, "majorities": { "a": 16 } })
+        );
+        assert_eq!(
+            spread(&["a", "a", "b"], 3),
+            json!({ "zones": 2, "in_one_zone": 0, "majorities": { "a": 16 } })
+        );
+    }
+}

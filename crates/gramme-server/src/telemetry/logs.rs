@@ -1,0 +1,184 @@
+//! Writes the log: one line per event that a person should know of, on standard error, as text or as JSON.
+//!
+//! If something fails in the storage engine, the engine writes the reason through the crate `log`. These messages join
+//! the others under the module `fjall`; `log.level = "info,fjall=debug"` shows more of them.
+
+use crate::config::settings::{LogFormat, Settings};
+use crate::telemetry::audit;
+use crate::text::escapes;
+use crate::text::escapes::Escaping;
+use gramme_storage::fjall::MERGE_PUT_OFF;
+use std::fs::{File, OpenOptions};
+use std::io::IsTerminal;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Mutex;
+use tracing::Level;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use tracing_subscriber::prelude::*;
+
+/// Starts to write this process's log to standard error, and the audit log also to its file. Later calls change
+/// nothing. The error is a sentence that says why the file cannot be written.
+pub fn start(settings: &Settings) -> Result<(), String> {
+    let filter =
+        filter(&settings.log_level).unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
+    // Whatever the level is, the log has the orders that change the cluster.
+    let filter = filter.with_target(audit::TARGET, LevelFilter::INFO);
+    // The crate `log` drops messages that the filter would drop, before it formats them.
+    let shown = ENGINE_LEVELS.iter().rev().find(|(_, level)| filter.would_enable(ENGINE, level));
+    log::set_max_level(shown.map_or(log::LevelFilter::Off, |(theirs, _)| theirs.to_level_filter()));
+    let _ = log::set_logger(&EngineLog);
+    let audit = settings.audit_file.as_deref().map(audit_file).transpose()?.map(|file| {
+        let lines = tracing_subscriber::fmt::layer()
+            .json()
+            .flatten_event(true)
+            .with_writer(Mutex::new(Escaping::new(file)));
+        lines.with_filter(Targets::new().with_target(audit::TARGET, LevelFilter::INFO))
+    });
+    let registry = tracing_subscriber::registry().with(filter).with(audit);
+    let lines = tracing_subscriber::fmt::layer();
+    // Ignores an error: other code in this process then writes a log already, which is as good.
+    let _ = match settings.log_format {
+        LogFormat::Text => {
+            let lines = lines.with_writer(std::io::stderr).fmt_fields(OneLine);
+            registry.with(lines.with_target(false).with_ansi(std::io::stderr().is_terminal())).try_init()
+        }
+        LogFormat::Json => {
+            let lines = lines.with_writer(|| Escaping::new(std::io::stderr()));
+            registry.with(lines.json().flatten_event(true)).try_init()
+        }
+    };
+    Ok(())
+}
+
+/// Writes the message and the fields of an event on one line, whatever text of users they hold.
+struct OneLine;
+
+impl<'w> FormatFields<'w> for OneLine {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escapes::line(&text))
+    }
+}
+
+/// Opens the file of the audit log, to append to it. Only its owner can read it.
+fn audit_file(path: &Path) -> Result<File, String> {
+    let opened = OpenOptions::new().append(true).create(true).mode(0o600).open(path);
+    opened.map_err(|e| {
+        format!("log.audit_file names {}, which cannot be written: {e}; choose another file", path.display())
+    })
+}
+
+/// Forwards the storage engine's messages to this log.
+struct EngineLog;
+
+impl log::Log for EngineLog {
+    fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+        ENGINE_CRATES.iter().any(|name| metadata.target().starts_with(name))
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        if !self.enabled(record.metadata()) {
+            return;
+        }
+        let message = record.args().to_string();
+        match engine_level(record.level(), &message) {
+            Level::ERROR => tracing::error!(target: ENGINE, "the storage engine says: {message}"),
+            Level::WARN => tracing::warn!(target: ENGINE, "the storage engine says: {message}"),
+            Level::INFO => tracing::info!(target: ENGINE, "the storage engine says: {message}"),
+            Level::DEBUG => tracing::debug!(target: ENGINE, "the storage engine says: {message}"),
+            Level::TRACE => tracing::trace!(target: ENGINE, "the storage engine says: {message}"),
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+/// Returns the level of an engine's message. The engine's reports on its daily work only matter to somebody who looks
+/// for a fault. It also reports a merge that this node has put off as a failure, which it is not.
+fn engine_level(theirs: log::Level, message: &str) -> Level {
+    if message.contains(MERGE_PUT_OFF) {
+        return Level::DEBUG;
+    }
+    ENGINE_LEVELS.iter().find(|(level, _)| *level == theirs).map_or(Level::TRACE, |(_, ours)| *ours)
+}
+
+const ENGINE: &str = "fjall";
+const ENGINE_CRATES: [&str; 2] = ["fjall", "lsm_tree"];
+const ENGINE_LEVELS: [(log::Level, Level); 5] = [
+    (log::Level::Error, Level::ERROR),
+    (log::Level::Warn, Level::WARN),
+    (log::Level::Info, Level::DEBUG),
+    (log::Level::Debug, Level::TRACE),
+    (log::Level::Trace, Level::TRACE),
+];
+
+/// Reads the setting `log.level`: a level, and levels of single modules, such as `info,gramme_node=debug`.
+pub(crate) fn filter(text: &str) -> Result<Targets, String> {
+    let text = if text.trim().is_empty() { "info" } else { text };
+    let mut filter = Targets::new().with_default(LevelFilter::ERROR);
+    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        filter = match part.split_once('=') {
+            Some((module, word)) => filter.with_target(module.trim(), level(word.trim())?),
+            // If a module has no level, the log shows all of its lines.
+            None if part.starts_with("gramme") => filter.with_target(part, LevelFilter::TRACE),
+            None => filter.with_default(level(part)?),
+        };
+    }
+    Ok(filter)
+}
+
+/// Reads a level, also by the names that other programs use.
+fn level(word: &str) -> Result<LevelFilter, String> {
+    Ok(match &*word.to_ascii_lowercase() {
+        "off" | "none" => LevelFilter::OFF,
+        "error" | "critical" | "fatal" => LevelFilter::ERROR,
+        "warn" | "warning" => LevelFilter::WARN,
+        "info" | "notice" => LevelFilter::INFO,
+        "debug" | "verbose" => LevelFilter::DEBUG,
+        "trace" => LevelFilter::TRACE,
+        _ => return Err(format!("{word:?} is no level")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_level_is_known_by_its_common_names_and_nothing_else_silences_the_log() {
+        for (text, shows, hides) in [
+            ("info", Level::INFO, Level::DEBUG),
+            ("Warning", Level::WARN, Level::INFO),
+            (" info ", Level::INFO, Level::DEBUG),
+            ("", Level::INFO, Level::DEBUG),
+            ("verbose", Level::DEBUG, Level::TRACE),
+            ("critical", Level::ERROR, Level::WARN),
+        ] {
+            let filter = filter(text).unwrap_or_else(|bad| panic!("{text}: {bad}"));
+            assert!(filter.would_enable("gramme_server", &shows), "{text}");
+            assert!(!filter.would_enable("gramme_server", &hides), "{text}");
+        }
+        assert!(filter("loud").is_err() && filter("gramme_node=loud").is_err());
+    }
+
+    #[test]
+    fn the_engine_is_heard_when_it_fails_and_not_when_a_merge_is_put_off() {
+        assert_eq!(engine_level(log::Level::Error, "Flush error: no space left"), Level::ERROR);
+        assert_eq!(engine_level(log::Level::Info, "Recovering database"), Level::DEBUG);
+        assert_eq!(
+            engine_level(log::Level::Error, &format!("Compaction failed: {MERGE_PUT_OFF}")),
+            Level::DEBUG
+        );
+    }
+
+    #[test]
+    fn a_module_can_have_a_level_of_its_own() {
+        let filter = filter("info,gramme_node=debug").unwrap_or_else(|bad| panic!("{bad}"));
+        assert!(filter.would_enable("gramme_node::detector", &Level::DEBUG));
+        assert!(!filter.would_enable("gramme_server", &Level::DEBUG));
+    }
+}

@@ -1,0 +1,163 @@
+//! Measures the memory of this process against its limit (`docs/storage.md#memory`).
+//!
+//! [`allowance`] finds out what the system allows, and [`budget`] divides it. What a node refuses at which level is decided in
+//! `gramme-node`.
+
+mod allowance;
+mod budget;
+
+pub(crate) use allowance::status_bytes;
+pub(crate) use budget::Budget;
+
+use crate::config::settings::Settings;
+use crate::text::figures::bytes;
+use gramme_node::{Memory, Pressure};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// The allocator of the program that runs the server.
+pub trait Heap: Send + Sync {
+    /// Returns the bytes that are in use. Every write calls this, so it must be cheap.
+    fn allocated_bytes(&self) -> u64;
+
+    /// Returns free pages to the operating system.
+    fn release_free_pages(&self);
+}
+
+/// The memory use of this process, shared by all its threads.
+pub(crate) struct MemoryGauge {
+    pub(crate) budget: Budget,
+    /// Without it, the resident memory counts as used.
+    heap: Option<Arc<dyn Heap>>,
+    /// The resident memory at the last sample.
+    resident_bytes: AtomicU64,
+    /// The use at which the process would come too close to a limit of the system, by the last sample. Fragmentation lowers it.
+    capacity_bytes: AtomicU64,
+    peak_bytes: AtomicU64,
+    /// The last pressure, as its position in [`Pressure::ALL`].
+    pressure: AtomicU8,
+}
+
+impl MemoryGauge {
+    /// Asks the system what it allows, and logs the limit that follows from that and the settings.
+    pub(crate) fn new(settings: &Settings, heap: Option<Arc<dyn Heap>>) -> Arc<MemoryGauge> {
+        let budget = Budget::new(settings, &allowance::read());
+        budget.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        tracing::info!("the memory limit is {}, set by {}", bytes(budget.limits.limit_bytes), budget.source);
+        let gauge = MemoryGauge {
+            budget,
+            heap,
+            resident_bytes: AtomicU64::new(0),
+            capacity_bytes: AtomicU64::new(u64::MAX),
+            peak_bytes: AtomicU64::new(0),
+            pressure: AtomicU8::new(0),
+        };
+        gauge.sample();
+        Arc::new(gauge)
+    }
+
+    /// Returns the memory as it is now. Takes a few atomic loads and no system call.
+    pub(crate) fn read(&self) -> Memory {
+        let used_bytes = self.used_bytes();
+        let (limits, before) = (self.budget.limits, Pressure::ALL[usize::from(self.pressure.load(Relaxed))]);
+        let pressure = limits.pressure(used_bytes, self.capacity_bytes.load(Relaxed), before);
+        if pressure != before {
+            self.pressure.store(pressure as u8, Relaxed);
+        }
+        Memory { pressure, used_bytes, limits }
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.heap.as_ref().map_or_else(|| self.resident_bytes.load(Relaxed), |heap| heap.allocated_bytes())
+    }
+
+    /// Returns the highest use that a sample has found.
+    pub(crate) fn peak_bytes(&self) -> u64 {
+        self.peak_bytes.load(Relaxed).max(self.read().used_bytes)
+    }
+
+    /// Returns the `memory` part of the status.
+    pub(crate) fn json(&self) -> Value {
+        let memory = self.read();
+        json!({
+            "used_bytes": memory.used_bytes,
+            "resident_bytes": allowance::footprint().map(|footprint| footprint.resident),
+            "limit_bytes": memory.limits.limit_bytes,
+            "full_bytes": memory.limits.full_bytes(),
+            "limit_source": self.budget.source,
+            "pressure": memory.pressure.as_str(),
+        })
+    }
+
+    /// Samples the resident memory for ever, and logs changes of the pressure.
+    pub(crate) async fn monitor(&self) {
+        let (mut logged, mut logged_at) = (Pressure::Normal, None::<Instant>);
+        loop {
+            let resident_bytes = self.sample();
+            let memory = self.read();
+            let may_log = logged_at.is_none_or(|at| at.elapsed() >= LOG_PAUSE);
+            if memory.pressure > logged || (memory.pressure < logged && may_log) {
+                log_change(logged, &memory, resident_bytes);
+                (logged, logged_at) = (memory.pressure, Some(Instant::now()));
+            }
+            let is_far_below = resident_bytes < memory.limits.limit_bytes / 2;
+            tokio::time::sleep(if is_far_below { IDLE_SAMPLE_PERIOD } else { SAMPLE_PERIOD }).await;
+        }
+    }
+
+    /// Measures the process, and returns its resident memory.
+    fn sample(&self) -> u64 {
+        let mut footprint = allowance::footprint().unwrap_or_default();
+        let limit_bytes = self.budget.limits.limit_bytes;
+        let is_tight = footprint.resident > limit_bytes || self.budget.headroom_bytes(footprint) == 0;
+        if let Some(heap) = self.heap.as_ref().filter(|_| is_tight) {
+            heap.release_free_pages();
+            footprint = allowance::footprint().unwrap_or_default();
+        }
+        self.resident_bytes.store(footprint.resident, Relaxed);
+        let used_bytes = self.used_bytes();
+        // Without headroom, the few bytes that are freed until the next sample make no room.
+        let capacity_bytes = match self.budget.headroom_bytes(footprint) {
+            0 => 0,
+            headroom => used_bytes.saturating_add(headroom),
+        };
+        self.capacity_bytes.store(capacity_bytes, Relaxed);
+        self.peak_bytes.fetch_max(used_bytes, Relaxed);
+        footprint.resident
+    }
+}
+
+fn log_change(before: Pressure, memory: &Memory, resident_bytes: u64) {
+    let usage = format!(
+        "{} of {} in use, {} resident",
+        bytes(memory.used_bytes),
+        bytes(memory.limits.limit_bytes),
+        bytes(resident_bytes)
+    );
+    match memory.pressure {
+        Pressure::Normal | Pressure::High if before >= Pressure::Full => {
+            tracing::info!("memory is free again ({usage}): this node takes all writes");
+        }
+        Pressure::Normal => tracing::info!("memory is no longer low ({usage})"),
+        Pressure::High => tracing::warn!(
+            "memory is low ({usage}): from {} on this node refuses writes that need more; delete keys, raise storage.memory_mb or add nodes",
+            bytes(memory.limits.full_bytes())
+        ),
+        Pressure::Full => tracing::error!(
+            "memory is full ({usage}): this node refuses clients' writes that need more, and serves reads and deletes; delete keys, raise storage.memory_mb or add nodes"
+        ),
+        Pressure::Critical => tracing::error!(
+            "memory is full ({usage}): this node also refuses new data from other nodes, and catches up once memory is free"
+        ),
+        Pressure::Exhausted => tracing::error!(
+            "memory is exhausted ({usage}): this node refuses deletes too, until tombstones are removed; give it more memory if this lasts"
+        ),
+    }
+}
+
+const SAMPLE_PERIOD: Duration = Duration::from_millis(100);
+const IDLE_SAMPLE_PERIOD: Duration = Duration::from_secs(1);
+/// A lower pressure is logged at most this often, so that a node at its limit does not fill the log.
+const LOG_PAUSE: Duration = Duration::from_secs(5);

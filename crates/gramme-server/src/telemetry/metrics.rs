@@ -1,0 +1,346 @@
+//! The metrics of a node, in the Prometheus text format at `/metrics`. Names begin with `gramme_`, units are base
+//! units (but for one that was released in milliseconds), and keys are never labels. `docs/http-operators.md`
+//! lists them.
+//!
+//! Counters that alerts look at are there from the start: Prometheus sees growth only from one sample to the next, and
+//! would miss what happens before the first one.
+//!
+//! Each shard has counters of its own (label `shard`), so that no two threads write to one cache line. A reader adds
+//! them up.
+
+mod events;
+mod families;
+mod labels;
+mod standing;
+mod text;
+
+pub(crate) use labels::{Op, RequestResult};
+pub(crate) use text::Format;
+
+use crate::runtime::mailbox::Door;
+use crate::telemetry::tally::{Past, Tally};
+use events::word_of;
+use families::Families;
+use gramme_node::probe::{Probe, WORKS};
+use gramme_storage::Stats;
+use labels::{
+    CoordinatedLabels, DurationLabels, EventLabels, RequestLabels, ShardLabel, VersionsLabels, Word,
+    WorkLabels,
+};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::metrics::info::Info;
+use prometheus_client::registry::Registry;
+use standing::Standing;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+pub(crate) struct Metrics {
+    registry: Registry,
+    families: Families,
+    fsync: Histogram,
+    stored_bytes: Gauge,
+    batches: Gauge,
+    open_files: Gauge,
+    max_files: Gauge,
+    /// The tallies, one per shard.
+    tallies: Mutex<Vec<Arc<Tally>>>,
+    pub(crate) imbalance: Gauge<f64, AtomicU64>,
+    pub(crate) standing: Arc<Standing>,
+    pub(crate) past: Past,
+}
+
+impl Metrics {
+    /// Registers all metrics, at zero.
+    pub(crate) fn new(engine: &'static str) -> Arc<Metrics> {
+        let mut root = Registry::default();
+        // Many dashboards look for these two metrics by these names.
+        let (open_files, max_files) = (Gauge::default(), Gauge::default());
+        root.register("process_open_fds", "Files that this process has open", open_files.clone());
+        root.register("process_max_fds", "Files that it may open", max_files.clone());
+        let standing = Standing::new();
+        root.register_collector(Box::new(standing.clone()));
+        let registry = root.sub_registry_with_prefix("gramme");
+        let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION")), ("engine", engine)]);
+        registry.register("build", "What runs here", info);
+        let families = Families::register(registry);
+        let fsync = Histogram::new(exponential_buckets(50e-6, 2.0, 16));
+        registry.register("fsync_duration_seconds", "Durable syncs of the store", fsync.clone());
+        let (stored_bytes, batches) = (Gauge::default(), Gauge::default());
+        registry.register("stored_bytes", "Bytes that the store keeps", stored_bytes.clone());
+        registry.register("store_batches", "Batches made durable since the start", batches.clone());
+        let imbalance = Gauge::default();
+        registry.register(
+            "load_imbalance",
+            "Of the members, the part whose load lies more than 15 % from its fair part, by what clients asked here in the last minute or two",
+            imbalance.clone(),
+        );
+        Arc::new(Metrics {
+            registry: root,
+            open_files,
+            max_files,
+            families,
+            fsync,
+            stored_bytes,
+            batches,
+            imbalance,
+            tallies: Mutex::default(),
+            standing,
+            past: Past::default(),
+        })
+    }
+
+    /// Returns the tallies of all shards, for the status.
+    pub(crate) fn tallies(&self) -> Vec<Arc<Tally>> {
+        self.tallies.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the text of `/metrics`.
+    pub(crate) fn text(&self, format: Format) -> String {
+        let mut text = String::new();
+        match prometheus_client::encoding::text::encode(&mut text, &self.registry) {
+            Ok(()) => format.of_open_metrics(text),
+            Err(_) => "# the metrics could not be written\n".to_owned(),
+        }
+    }
+
+    /// Updates the metrics of the store from the durations of its syncs, in nanoseconds, and from its figures.
+    pub(crate) fn observe_store(&self, sync_nanos: &[u64], stats: Stats) {
+        for &nanos in sync_nanos {
+            self.fsync.observe(nanos as f64 / 1e9);
+        }
+        self.stored_bytes.set(i64::try_from(stats.stored_bytes).unwrap_or(i64::MAX));
+        self.batches.set(i64::try_from(stats.batches).unwrap_or(i64::MAX));
+    }
+
+    /// Updates how many files are open, if the system says, and how many may be.
+    pub(crate) fn observe_files(&self, open: Option<usize>, max: usize) {
+        self.open_files.set(open.and_then(|open| i64::try_from(open).ok()).unwrap_or_default());
+        self.max_files.set(i64::try_from(max).unwrap_or(i64::MAX));
+    }
+}
+
+/// The counters of one shard. Each is made at its first use and kept.
+pub(crate) struct ShardMetrics {
+    families: Families,
+    shard: u32,
+    requests: [[[OnceCell<Counter>; ANSWERS]; OPS]; 2],
+    durations: [[OnceCell<Histogram>; OPS]; 2],
+    coordinated: [[OnceCell<Histogram>; 2]; 3],
+    events: RefCell<BTreeMap<&'static str, Counter>>,
+    slices: [OnceCell<Counter>; WORKS.len()],
+    budget: Gauge,
+    buffered: OnceCell<Histogram>,
+    versions: [OnceCell<Counter>; VERSIONS.len()],
+    tally: Arc<Tally>,
+    pub(crate) dropped: Counter,
+    pub(crate) in_flight: Gauge,
+    pub(crate) hints: Gauge,
+    pub(crate) hint_bytes: Gauge,
+    handed_off: Counter,
+    pub(crate) hint_stores: Gauge,
+    pub(crate) hint_oldest: Gauge,
+    pub(crate) refilling: Gauge,
+    pub(crate) unseen: Gauge,
+    pub(crate) unseen_ms: Gauge,
+    pub(crate) audit_oldest: Gauge,
+    pub(crate) audits_missing: Gauge,
+    pub(crate) audits_different: Gauge,
+    pub(crate) damaged: Gauge,
+    pub(crate) connected: Gauge,
+    pub(crate) inbox: Gauge,
+    pub(crate) outgoing: Gauge,
+}
+
+impl ShardMetrics {
+    /// Makes the counters of a shard.
+    pub(crate) fn new(metrics: &Metrics, shard: usize) -> ShardMetrics {
+        let families = metrics.families.clone();
+        let shard = shard as u32;
+        let label = ShardLabel { shard };
+        let tally = Arc::new(Tally::default());
+        metrics.tallies.lock().unwrap_or_else(PoisonError::into_inner).push(tally.clone());
+        let shard_metrics = ShardMetrics {
+            shard,
+            requests: Default::default(),
+            durations: Default::default(),
+            coordinated: Default::default(),
+            events: RefCell::default(),
+            slices: [const { OnceCell::new() }; WORKS.len()],
+            buffered: OnceCell::new(),
+            versions: Default::default(),
+            tally,
+            budget: families.budget.get_or_create_owned(&label),
+            dropped: families.dropped.get_or_create_owned(&label),
+            in_flight: families.in_flight.get_or_create_owned(&label),
+            hints: families.hints.get_or_create_owned(&label),
+            hint_bytes: families.hint_bytes.get_or_create_owned(&label),
+            handed_off: families.handed_off.get_or_create_owned(&label),
+            hint_stores: families.hint_stores.get_or_create_owned(&label),
+            hint_oldest: families.hint_oldest.get_or_create_owned(&label),
+            refilling: families.refilling.get_or_create_owned(&label),
+            unseen: families.unseen.get_or_create_owned(&label),
+            unseen_ms: families.unseen_ms.get_or_create_owned(&label),
+            audit_oldest: families.audit_oldest.get_or_create_owned(&label),
+            audits_missing: families.audits_missing.get_or_create_owned(&label),
+            audits_different: families.audits_different.get_or_create_owned(&label),
+            damaged: families.damaged.get_or_create_owned(&label),
+            connected: families.connected.get_or_create_owned(&label),
+            inbox: families.inbox.get_or_create_owned(&label),
+            outgoing: families.outgoing.get_or_create_owned(&label),
+            families,
+        };
+        shard_metrics.begin_alerted();
+        shard_metrics
+    }
+
+    /// Makes the counters that alerts look at.
+    fn begin_alerted(&self) {
+        self.event("hints_full");
+        for door in [Door::Http, Door::Resp] {
+            for op in [Op::Get, Op::Put, Op::Delete, Op::List] {
+                for answer in [RequestResult::NotApplied, RequestResult::MaybeApplied] {
+                    self.answers(door, op, answer);
+                }
+            }
+        }
+    }
+
+    /// Updates how many tombstones the shard keeps. Without a call the metric is absent: a shard that removes none does
+    /// not count them.
+    pub(crate) fn tombstones(&self, count: i64) {
+        self.families.tombstones.get_or_create_owned(&ShardLabel { shard: self.shard }).set(count);
+    }
+
+    pub(crate) fn request(&self, door: Door, op: Op, answer: RequestResult, took: Duration) {
+        self.tally.request(op, answer, took);
+        if door == Door::Resp {
+            self.tally.redis(op, answer);
+        }
+        self.answers(door, op, answer).inc();
+        self.durations[door as usize][op as usize]
+            .get_or_init(|| {
+                let (door, op) = (Word(door.as_str()), Word(op.as_str()));
+                let labels = DurationLabels { door, op, shard: self.shard };
+                self.families.durations.get_or_create_owned(&labels)
+            })
+            .observe(took.as_secs_f64());
+    }
+
+    fn answers(&self, door: Door, op: Op, answer: RequestResult) -> &Counter {
+        self.requests[door as usize][op as usize][answer as usize].get_or_init(|| {
+            let (door, op, outcome) = (Word(door.as_str()), Word(op.as_str()), Word(answer.as_str()));
+            let labels = RequestLabels { door, op, outcome, shard: self.shard };
+            self.families.requests.get_or_create_owned(&labels)
+        })
+    }
+
+    pub(crate) fn event(&self, word: &'static str) -> Counter {
+        let make = || {
+            let labels = EventLabels { event: Word(word), shard: self.shard };
+            self.families.events.get_or_create_owned(&labels)
+        };
+        self.events.borrow_mut().entry(word).or_insert_with(make).clone()
+    }
+
+    /// Counts an event of the node.
+    pub(crate) fn probe(&self, probe: Probe) {
+        self.tally.probe(&probe);
+        if let Probe::Coordinated { operation, took, ok } = probe {
+            let words = ["get", "put", "list"];
+            self.coordinated[operation as usize][usize::from(ok)]
+                .get_or_init(|| {
+                    self.families.coordinated.get_or_create_owned(&CoordinatedLabels {
+                        op: Word(words[operation as usize]),
+                        ok: Word(if ok { "true" } else { "false" }),
+                        shard: self.shard,
+                    })
+                })
+                .observe(took.as_secs_f64());
+            return;
+        }
+        if let Probe::Found { versions } = probe {
+            let at = (versions - 1).min(VERSIONS.len() - 1);
+            let labels = VersionsLabels { versions: Word(VERSIONS[at]), shard: self.shard };
+            self.versions[at].get_or_init(|| self.families.versions.get_or_create_owned(&labels)).inc();
+            return;
+        }
+        if let Probe::Slice { work, bytes } = probe {
+            self.slices[work as usize]
+                .get_or_init(|| {
+                    let labels = WorkLabels { work: Word(work.as_str()), shard: self.shard };
+                    self.families.slices.get_or_create_owned(&labels)
+                })
+                .inc_by(bytes);
+            return;
+        }
+        if let Probe::Buffered { window } = probe {
+            self.buffered
+                .get_or_init(|| self.families.buffered.get_or_create_owned(&ShardLabel { shard: self.shard }))
+                .observe(window.as_secs_f64());
+            return;
+        }
+        if let Probe::HintStoreDestroyed { hints } = probe {
+            self.handed_off.inc_by(hints);
+        }
+        if let Probe::Budget(bytes_per_s) = probe {
+            self.budget.set(i64::try_from(bytes_per_s).unwrap_or(i64::MAX));
+            return;
+        }
+        let Some(word) = word_of(probe) else { return };
+        self.event(word).inc();
+    }
+}
+
+/// How the metric counts the values that a read has found.
+const VERSIONS: [&str; 4] = ["one", "two", "three", "more"];
+const OPS: usize = 5;
+const ANSWERS: usize = 6;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gramme_node::probe::{Operation, Work};
+
+    #[test]
+    fn what_a_shard_counts_is_read_by_door_operation_outcome_and_shard() {
+        let metrics = Metrics::new("memory");
+        let shard = ShardMetrics::new(&metrics, 1);
+        shard.request(Door::Resp, Op::Get, RequestResult::NotFound, Duration::from_micros(70));
+        shard.request(Door::Resp, Op::Get, RequestResult::NotFound, Duration::from_micros(70));
+        shard.probe(Probe::ReadRepair);
+        shard.probe(Probe::Slice { work: Work::Handoff, bytes: 512 });
+        shard.probe(Probe::Budget(1024));
+        shard.probe(Probe::Coordinated {
+            operation: Operation::Put,
+            took: Duration::from_millis(1),
+            ok: true,
+        });
+        metrics.observe_store(&[1_000_000], Stats { stored_bytes: 7, ..Stats::default() });
+        let text = metrics.text(Format::Plain);
+        for line in [
+            r#"gramme_requests_total{door="resp",op="get",outcome="not_found",shard="1"} 2"#,
+            r#"gramme_request_duration_seconds_count{door="resp",op="get",shard="1"} 2"#,
+            r#"gramme_events_total{event="read_repair",shard="1"} 1"#,
+            r#"gramme_events_total{event="hints_full",shard="1"} 0"#,
+            r#"gramme_requests_total{door="http",op="put",outcome="maybe_applied",shard="1"} 0"#,
+            r#"gramme_coordinated_duration_seconds_count{op="put",ok="true",shard="1"} 1"#,
+            r#"gramme_background_bytes_total{work="handoff",shard="1"} 512"#,
+            r#"gramme_background_budget_bytes_per_second{shard="1"} 1024"#,
+            "gramme_fsync_duration_seconds_count 1",
+            "gramme_stored_bytes 7",
+        ] {
+            assert!(text.contains(line), "no line {line} in\n{text}");
+        }
+        assert!(text.contains("gramme_build_info{version="), "{text}");
+        assert_eq!(
+            text.matches("# TYPE gramme_requests_total counter").count(),
+            1,
+            "each family is described once"
+        );
+    }
+}

@@ -1,0 +1,170 @@
+//! Metrics of the node as a whole: its process, its memory, its disk, its certificate, the members that it reaches, and whether
+//! clients should come to it. A figure that is not known is left out, since 0 would be a lie.
+
+use crate::config::tls::Term;
+use crate::service::Service;
+use crate::service::readiness::{Readiness, look};
+use crate::telemetry::host_report::Disk;
+use crate::telemetry::memory::status_bytes;
+use crate::telemetry::tally::latency_json;
+use gramme_node::{Memory, Pressure};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use rustix::time::{ClockId, clock_gettime};
+use std::fmt::Error;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+#[derive(Clone, Debug, Default)]
+struct Seen {
+    disk: Option<Disk>,
+    memory: Option<Memory>,
+    /// First the certificate of the node, then the one for clients alone.
+    certificates: Vec<Term>,
+    /// Whether the node is ready, the number of members, and how many of them it reaches.
+    cluster: Option<(bool, usize, usize)>,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Standing {
+    start_ms: u64,
+    seen: Mutex<Seen>,
+}
+
+impl Standing {
+    /// Begins without any figure except those of the process, which has just started.
+    pub(super) fn new() -> Arc<Standing> {
+        Arc::new(Standing { start_ms: crate::shard::env::wall_ms(), seen: Mutex::default() })
+    }
+
+    /// Looks at the node once a second for ever.
+    pub(crate) async fn follow(&self, service: &Service) {
+        loop {
+            let latency = || latency_json(&service.metrics.tallies());
+            service.metrics.past.look(Instant::now(), latency);
+            let readiness: Readiness = look(service).await;
+            if readiness.has_quorum {
+                service.cluster.presence.has_quorum();
+            }
+            let seen = Seen {
+                disk: service.host.disk().await,
+                memory: Some(service.memory.read()),
+                certificates: service.host.certificates(),
+                cluster: Some((readiness.is_ready(), readiness.members, readiness.reachable)),
+            };
+            *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = seen;
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+impl Collector for Standing {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
+        let mut gauge = |name: &str, help: &str, value: Option<f64>| match value {
+            Some(value) => ConstGauge::new(value).encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Gauge,
+            )?),
+            None => Ok(()),
+        };
+        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let whole = |number: u64| number as f64;
+        gauge(
+            "process_start_time_seconds",
+            "When this process started, in seconds since 1970.",
+            Some(whole(self.start_ms) / 1000.0),
+        )?;
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        gauge(
+            "process_resident_memory_bytes",
+            "Memory that this process has in RAM.",
+            status_bytes(&status, "VmRSS:").map(whole),
+        )?;
+        gauge(
+            "process_virtual_memory_bytes",
+            "Its address space.",
+            status_bytes(&status, "VmSize:").map(whole),
+        )?;
+        gauge(
+            "gramme_memory_used_bytes",
+            "Memory that this node has allocated, which counts against its limit.",
+            seen.memory.map(|memory| whole(memory.used_bytes)),
+        )?;
+        gauge(
+            "gramme_memory_limit_bytes",
+            "The memory limit: storage.memory_mb, or its default.",
+            seen.memory.map(|memory| whole(memory.limits.limit_bytes)),
+        )?;
+        gauge(
+            "gramme_memory_full",
+            "1 while the node refuses writes that need more memory, else 0.",
+            seen.memory.map(|memory| f64::from(memory.pressure >= Pressure::Full)),
+        )?;
+        gauge(
+            "gramme_disk_bytes",
+            "Size of the file system of the data directory.",
+            seen.disk.map(|disk| whole(disk.bytes)),
+        )?;
+        gauge(
+            "gramme_disk_free_bytes",
+            "What is free there for this process.",
+            seen.disk.map(|disk| whole(disk.free_bytes)),
+        )?;
+        gauge(
+            "gramme_disk_reserve_bytes",
+            "With less free space than this, the node refuses writes.",
+            seen.disk.map(|disk| whole(disk.reserve_bytes)),
+        )?;
+        let cluster = |pick: fn((bool, usize, usize)) -> usize| seen.cluster.map(|c| pick(c) as f64);
+        gauge(
+            "gramme_ready",
+            "1 if /readyz answers 200, else 0.",
+            cluster(|(ready, ..)| usize::from(ready)),
+        )?;
+        gauge("gramme_members", "Members of the cluster.", cluster(|(_, members, _)| members))?;
+        gauge(
+            "gramme_members_up",
+            "Members that this node reaches, itself included.",
+            cluster(|(.., reachable)| reachable),
+        )?;
+        let now = whole(crate::shard::env::wall_ms()) / 1000.0;
+        let mut certificates = |name: &str, help: &str, figure: &dyn Fn(&Term) -> f64| -> Result<(), Error> {
+            let Some(own) = seen.certificates.first() else { return Ok(()) };
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            family.encode_gauge(&figure(own))?;
+            match seen.certificates.get(1) {
+                Some(of_clients) => {
+                    family.encode_family(&[("of", "clients")])?.encode_gauge(&figure(of_clients))
+                }
+                None => Ok(()),
+            }
+        };
+        certificates(
+            "gramme_certificate_remaining_seconds",
+            "Time until the TLS certificate in use ends; negative after that.",
+            &|term| whole(term.ends) - now,
+        )?;
+        certificates(
+            "gramme_certificate_lifetime_seconds",
+            "Time from its beginning to its end.",
+            &|term| whole(term.life),
+        )?;
+        let cpu = clock_gettime(ClockId::ProcessCPUTime);
+        let cpu = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
+        let help = "Processor time that this process has used.";
+        ConstCounter::new(cpu).encode(encoder.encode_descriptor(
+            "process_cpu_seconds",
+            help,
+            None,
+            MetricType::Counter,
+        )?)
+    }
+}
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -1,0 +1,232 @@
+//! Counts how long gets and puts took at the doors, and how often a key had several values. A node gives these figures
+//! in its status. `/metrics` has more figures, for tools that keep a history.
+//!
+//! Each shard has a tally of its own, and a reader adds them up. All counts grow until the process ends.
+
+use crate::telemetry::metrics::{Op, RequestResult};
+use gramme_node::Probe;
+use serde_json::{Value as Json, json};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The counts of one shard.
+pub(crate) struct Tally {
+    took: [[AtomicU64; BUCKETS]; 2],
+    /// How long buffered writes were in memory alone.
+    buffered: [AtomicU64; BUCKETS],
+    /// The number of reads that were answered with several values.
+    shown: AtomicU64,
+    /// The number of reads that found one, two, three and more values that no write had replaced.
+    versions: [AtomicU64; 4],
+    /// The number of merges that left several values under a key.
+    joined: AtomicU64,
+    /// How often an audit found that a home has lost or regained a value without noticing.
+    audits: AtomicU64,
+    /// The commands of Redis clients, the reads among them that found a value, and those that found none.
+    redis: [AtomicU64; 3],
+}
+
+/// What the Redis doors of all shards have counted.
+pub(crate) struct RedisTally {
+    pub(crate) commands: u64,
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+}
+
+impl RedisTally {
+    /// Adds up the counts of all shards.
+    pub(crate) fn of(tallies: &[Arc<Tally>]) -> RedisTally {
+        let sum = |at: usize| tallies.iter().map(|tally| tally.redis[at].load(Ordering::Relaxed)).sum();
+        RedisTally { commands: sum(0), hits: sum(1), misses: sum(2) }
+    }
+}
+
+impl Default for Tally {
+    fn default() -> Tally {
+        let zeros = || std::array::from_fn(|_| AtomicU64::new(0));
+        Tally {
+            took: [zeros(), zeros()],
+            buffered: zeros(),
+            shown: AtomicU64::new(0),
+            versions: Default::default(),
+            joined: AtomicU64::new(0),
+            audits: AtomicU64::new(0),
+            redis: Default::default(),
+        }
+    }
+}
+
+impl Tally {
+    /// Counts a request that a door has answered.
+    pub(crate) fn request(&self, op: Op, answer: RequestResult, took: Duration) {
+        let at = match op {
+            Op::Get => 0,
+            Op::Put => 1,
+            Op::Delete | Op::List | Op::Other => return,
+        };
+        self.took[at][bucket_of(took)].fetch_add(1, Ordering::Relaxed);
+        if answer == RequestResult::Siblings {
+            self.shown.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts a command of a Redis client.
+    pub(crate) fn redis(&self, op: Op, answer: RequestResult) {
+        self.redis[0].fetch_add(1, Ordering::Relaxed);
+        match (op, answer) {
+            (Op::Get, RequestResult::Ok | RequestResult::Siblings) => {
+                self.redis[1].fetch_add(1, Ordering::Relaxed)
+            }
+            (Op::Get, RequestResult::NotFound) => self.redis[2].fetch_add(1, Ordering::Relaxed),
+            _ => 0,
+        };
+    }
+
+    /// Counts an event of the node, if it is one of those that a [`Tally`] has.
+    pub(crate) fn probe(&self, probe: &Probe) {
+        let count = match probe {
+            Probe::SiblingsJoined => &self.joined,
+            Probe::AuditConflict => &self.audits,
+            Probe::Found { versions } => &self.versions[(*versions - 1).min(3)],
+            Probe::Buffered { window } => &self.buffered[bucket_of(*window)],
+            _ => return,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Returns `latency` of the status: pairs of a bucket's upper bound in microseconds and its count, without empty
+/// buckets. `buffered` says how long buffered writes were in memory alone.
+pub(crate) fn latency_json(tallies: &[Arc<Tally>]) -> Json {
+    let of = |counts: fn(&Tally) -> &[AtomicU64; BUCKETS]| -> Vec<Json> {
+        let count = |bucket: usize| {
+            tallies.iter().map(|tally| counts(tally)[bucket].load(Ordering::Relaxed)).sum::<u64>()
+        };
+        let counts = (0..BUCKETS).map(|bucket| (bucket, count(bucket))).filter(|(_, count)| *count > 0);
+        counts.map(|(bucket, count)| json!([bound_us(bucket), count])).collect()
+    };
+    json!({
+        "get": of(|tally| &tally.took[0]),
+        "put": of(|tally| &tally.took[1]),
+        "buffered": of(|tally| &tally.buffered),
+    })
+}
+
+/// The latencies that a node had counted in the last five minutes, one look every ten seconds. So a dashboard that is
+/// opened shows the latest latencies at once.
+#[derive(Default)]
+pub(crate) struct Past(Mutex<VecDeque<(Instant, Json)>>);
+
+impl Past {
+    /// Notes what `latency` returns, unless the last look is less than ten seconds old.
+    pub(crate) fn look(&self, now: Instant, latency: impl FnOnce() -> Json) {
+        let mut looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if looks.back().is_some_and(|(at, _)| now - *at < LOOK_EVERY) {
+            return;
+        }
+        looks.push_back((now, latency()));
+        // The oldest look is that of five minutes ago, or a little more.
+        while looks.get(1).is_some_and(|(at, _)| now - *at >= PAST) {
+            looks.pop_front();
+        }
+    }
+
+    /// Returns the oldest look, with its age; null if there is none.
+    pub(crate) fn json(&self, now: Instant) -> Json {
+        let looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        looks.front().map_or(Json::Null, |look| look_json(look, now))
+    }
+
+    /// Returns all looks with their ages, the oldest first, and then the `present` counts.
+    pub(crate) fn all_json(&self, now: Instant, present: Json) -> Json {
+        let looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        looks.iter().chain([&(now, present)]).map(|look| look_json(look, now)).collect()
+    }
+}
+
+fn look_json((at, latency): &(Instant, Json), now: Instant) -> Json {
+    let age_ms = now.saturating_duration_since(*at).as_millis() as u64;
+    json!({ "ms_ago": age_ms, "get": latency["get"], "put": latency["put"] })
+}
+
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+const PAST: Duration = Duration::from_secs(300);
+
+/// Returns `conflicts` of the status.
+pub(crate) fn conflicts_json(tallies: &[Arc<Tally>]) -> Json {
+    let sum = |count: fn(&Tally) -> &AtomicU64| {
+        tallies.iter().map(|tally| count(tally).load(Ordering::Relaxed)).sum::<u64>()
+    };
+    let versions =
+        |at: usize| -> u64 { tallies.iter().map(|tally| tally.versions[at].load(Ordering::Relaxed)).sum() };
+    let versions = [0, 1, 2, 3].map(versions);
+    json!({
+        "versions": versions,
+        "shown": sum(|tally| &tally.shown),
+        "joined": sum(|tally| &tally.joined),
+        "audits": sum(|tally| &tally.audits),
+    })
+}
+
+/// Returns the upper bound of a bucket: a quarter of an octave more than the bound of the bucket before.
+fn bound_us(bucket: usize) -> u64 {
+    (FIRST_US * 2f64.powf(bucket as f64 / PER_OCTAVE)).round() as u64
+}
+
+/// Returns the first bucket whose upper bound is at least `took`, or the last bucket if `took` exceeds all bounds.
+fn bucket_of(took: Duration) -> usize {
+    let octaves = (took.as_secs_f64() * 1e6 / FIRST_US).max(1.0).log2();
+    ((octaves * PER_OCTAVE).ceil() as usize).min(BUCKETS - 1)
+}
+
+const FIRST_US: f64 = 32.0;
+const PER_OCTAVE: f64 = 4.0;
+/// How many buckets there are. They reach up to half a minute, which is the most that an operation may take.
+const BUCKETS: usize = 81;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_is_counted_within_a_quarter_of_an_octave() {
+        for us in [0u64, 1, 32, 33, 100, 999, 12_345, 1_000_000, 30_000_000] {
+            let bound = bound_us(bucket_of(Duration::from_micros(us)));
+            assert!(bound >= us && bound as f64 <= (us as f64).max(32.0) * 1.19 + 1.0, "{us} in {bound}");
+        }
+        assert_eq!(bucket_of(Duration::from_secs(3600)), BUCKETS - 1);
+    }
+
+    #[test]
+    fn what_was_counted_five_minutes_ago_is_kept() {
+        let (past, start) = (Past::default(), Instant::now());
+        assert_eq!(past.json(start), Json::Null);
+        for s in 0..1000 {
+            past.look(start + Duration::from_secs(s), || json!({ "get": [[32, s]], "put": [] }));
+        }
+        let before = past.json(start + Duration::from_secs(1000));
+        assert_eq!(before, json!({ "ms_ago": 310_000, "get": [[32, 690]], "put": [] }));
+        let all = past.all_json(start + Duration::from_secs(1000), json!({ "get": [[32, 1000]], "put": [] }));
+        assert_eq!((&all[0], &all[30]["ms_ago"]), (&before, &json!(10_000)));
+        assert_eq!(all[31], json!({ "ms_ago": 0, "get": [[32, 1000]], "put": [] }));
+    }
+
+    #[test]
+    fn tallies_of_all_shards_are_summed() {
+        let both: [Arc<Tally>; 2] = Default::default();
+        for tally in &both {
+            tally.request(Op::Get, RequestResult::Siblings, Duration::from_micros(30));
+            tally.request(Op::List, RequestResult::Ok, Duration::from_micros(30));
+        }
+        both[1].request(Op::Put, RequestResult::Ok, Duration::from_micros(64));
+        both[1].probe(&Probe::SiblingsJoined);
+        both[0].probe(&Probe::Buffered { window: Duration::from_micros(32) });
+        assert_eq!(latency_json(&both), json!({ "get": [[32, 2]], "put": [[64, 1]], "buffered": [[32, 1]] }));
+        both[0].probe(&Probe::Found { versions: 1 });
+        (1..7).for_each(|versions| both[1].probe(&Probe::Found { versions }));
+        let expected = json!({ "versions": [2, 1, 1, 3], "shown": 2, "joined": 1, "audits": 0 });
+        assert_eq!(conflicts_json(&both), expected);
+    }
+}
