@@ -1,11 +1,24 @@
 //! The threads and sockets around [`gramme_node`], whose code uses neither.
 //!
-//! Reading order: [`config::settings`] (what an operator chooses), [`config::cluster_file`] and [`config::identity`] (which node this is),
-//! [`run`] and `shard` (the threads and what they own), `tokio_env` and `peers` (the clock, network and disk that
-//! a shard uses), `doors` (HTTP and RESP), `health` (what is wrong, and what to do), `metrics` and [`telemetry::logs`].
+//! Each module imports only from those below it, which `tests/server/layers.rs` enforces.
 //!
-//! Invariant: only a shard's own thread touches its state. Everything that other threads send it goes through its
-//! `mailbox`, in batches.
+//! ```text
+//! run        starts and stops the server
+//! shard      one thread's event loop, and the `Env` that its node runs in
+//! doors      the HTTP and Redis listeners
+//! keys       reads, writes and lists keys for both doors
+//! service    the state that all shards share; readiness
+//! peers      connections to other nodes; pub/sub channels
+//! runtime    mailboxes between threads
+//! users      authentication and permissions
+//! telemetry  metrics, logs and health
+//! net        limits on connections and their memory
+//! config     settings, cluster file, identity, TLS and the store
+//! exact      the lossless JSON form of a value
+//! text, os   parsing and formatting; clocks, random numbers and open files
+//! ```
+//!
+//! Invariant: only a shard's own thread touches its state. Other threads reach it through its mailbox, in batches.
 #![forbid(unsafe_code)]
 
 /// Rewrites the store of a stopped node for another engine.
@@ -33,14 +46,3 @@ mod users;
 pub use config::{cluster_file, identity, settings};
 pub use telemetry::{load, logs};
 pub use text::{escapes, figures, time};
-
-/// Returns the known word that is most similar to a mistyped one, or `None` if no known word is similar enough to be
-/// the one that was meant.
-pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    known
-        .into_iter()
-        .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
-        .filter(|(likeness, _)| *likeness > 0.8)
-        .max_by(|a, b| a.0.total_cmp(&b.0))
-        .map(|(_, candidate)| candidate)
-}

@@ -6,3 +6,32 @@ pub(crate) mod emptied;
 pub(crate) mod memory_limit;
 pub(crate) mod roster;
 pub(crate) mod sending;
+
+pub(crate) use connection_limit::{ConnectionLimit, ConnectionPermit};
+use std::net::SocketAddr;
+
+/// The protocols that clients speak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Door {
+    Http,
+    /// The Redis protocol.
+    Resp,
+}
+
+/// The phases of a server's life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Serving,
+    /// The server takes no new clients and no new calls, and finishes the calls in flight.
+    Draining,
+    Stopped,
+}
+
+/// The addresses at which a server listens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Addresses {
+    pub http: SocketAddr,
+    /// The Redis door.
+    pub resp: SocketAddr,
+    pub peer: SocketAddr,
+}

@@ -30,10 +30,10 @@ pub(crate) use presence::{Absence, Presence};
 pub(crate) use relay::Relay;
 
 use crate::config::tls::{HANDSHAKE, Secured};
-use crate::net::caller::plain_address;
 use crate::runtime::inbox::Inbox;
 use crate::runtime::mailbox::{Handed, Letter, Shards};
 use crate::telemetry::metrics::ShardMetrics;
+use crate::text::plain_address;
 use bytes::BytesMut;
 use gramme_core::NodeId;
 use gramme_node::Fact;

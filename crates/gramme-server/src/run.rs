@@ -15,19 +15,23 @@ mod place;
 mod signals;
 mod sockets;
 
+pub use crate::net::Addresses;
 pub use crate::telemetry::memory::Heap;
 pub use error::RunError;
-pub use sockets::{Addresses, Sockets};
+pub use sockets::Sockets;
 
 use crate::config::cluster_file::ClusterFile;
 use crate::config::identity::Identity;
 use crate::config::settings::{EngineKind, Settings};
 use crate::config::store::Store;
 use crate::config::tls::Tls;
-use crate::doors::ConnectionLimit;
+use crate::doors::Doors;
+use crate::net::ConnectionLimit;
+use crate::net::Door;
+use crate::net::Phase;
 use crate::os::files;
 use crate::peers::{ClusterState, Presence};
-use crate::runtime::mailbox::{Door, Letter, Shards};
+use crate::runtime::mailbox::{Letter, Shards};
 use crate::service::Service;
 use crate::shard::{self, Plan};
 use crate::telemetry::host_report::HostReport;
@@ -44,15 +48,6 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-
-/// The phases of a server's life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
-    Serving,
-    /// The server takes no new clients and no new calls, and finishes the calls in flight.
-    Draining,
-    Stopped,
-}
 
 /// A running server. If it is dropped without [`Server::stop`], it ends without draining.
 pub struct Server {
@@ -134,7 +129,7 @@ impl Server {
         settings: Settings,
         sockets: Sockets,
     ) -> Result<Server, RunError> {
-        let start = crate::shard::env::boot_time();
+        let start = crate::os::clock::boot_time();
         let files_max = files::raise().map_err(RunError::Start)?;
         let warnings = settings.check().map_err(RunError::Settings)?;
         for warning in warnings.iter().map(String::as_str).chain(settings.without_effect) {
@@ -233,12 +228,20 @@ impl Server {
             ..Upkeep::default()
         };
         let hint_bytes_max = (u64::from(settings.hints_mb) << 20) / settings.shards as u64;
-        let opened = server
-            .open_shards(&service, start, cache_bytes, hint_bytes_max, settings.script_ms.into(), upkeep)
-            .and_then(|()| {
-                drop(opening);
-                server.open_doors(service, sockets)
-            });
+        let (doors, script_ms) = (Doors::new(&service.memory.budget), settings.script_ms.into());
+        let plan = Plan {
+            service: service.clone(),
+            doors: doors.clone(),
+            start,
+            cache_bytes,
+            hint_bytes_max,
+            script_ms,
+            upkeep,
+        };
+        let opened = server.open_shards(&plan).and_then(|()| {
+            drop(opening);
+            server.open_doors(service, doors, sockets)
+        });
         match opened {
             Ok(()) => {
                 tracing::info!(http = %addresses.http, resp = %addresses.resp, peer = %addresses.peer, "the doors are open");
@@ -316,21 +319,12 @@ impl Server {
         self.end();
     }
 
-    fn open_shards(
-        &mut self,
-        service: &Arc<Service>,
-        start: Duration,
-        cache_bytes: usize,
-        hint_bytes_max: u64,
-        script_ms: u64,
-        upkeep: Upkeep,
-    ) -> Result<(), RunError> {
+    fn open_shards(&mut self, plan: &Plan) -> Result<(), RunError> {
         let mut waiting = Vec::new();
         for index in 0..self.shards.count() {
             let (opened, is_open) = oneshot::channel();
-            let service = service.clone();
-            let plan = Plan { index, service, start, cache_bytes, hint_bytes_max, script_ms, upkeep, opened };
-            self.spawn(format!("gramme-shard-{index}"), move || shard::main(plan))?;
+            let plan = plan.clone();
+            self.spawn(format!("gramme-shard-{index}"), move || shard::main(index, plan, opened))?;
             waiting.push(is_open);
         }
         for is_open in waiting {
@@ -341,14 +335,14 @@ impl Server {
         Ok(())
     }
 
-    fn open_doors(&mut self, service: Arc<Service>, sockets: Sockets) -> Result<(), RunError> {
+    fn open_doors(&mut self, service: Arc<Service>, doors: Doors, sockets: Sockets) -> Result<(), RunError> {
         service.places.measure();
         say_how_many(&service);
         let runtime = runtime()?;
         let memory = service.memory.clone();
         let serve = async move {
             tokio::select! {
-                () = deal(service, sockets) => {}
+                () = deal(service, doors, sockets) => {}
                 () = memory.monitor() => {}
             }
         };

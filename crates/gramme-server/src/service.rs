@@ -2,16 +2,18 @@
 
 pub(crate) mod node_auth;
 pub(crate) mod readiness;
+pub(crate) mod sampling;
 pub(crate) mod user_changes;
 
 use crate::config::settings::Token;
 use crate::config::store::Store;
-use crate::doors::{ConnectionLimit, http, resp};
-use crate::keys::databases;
+use crate::net::Addresses;
+use crate::net::ConnectionLimit;
+use crate::net::Door;
+use crate::net::Phase;
 use crate::net::memory_limit::MemoryLimit;
 use crate::peers::ClusterState;
-use crate::run::{Addresses, Phase};
-use crate::runtime::mailbox::{Door, Shards};
+use crate::runtime::mailbox::Shards;
 use crate::telemetry::host_report::HostReport;
 use crate::telemetry::load::Load;
 use crate::telemetry::memory::MemoryGauge;
@@ -71,13 +73,8 @@ pub(crate) struct Service {
     pub(crate) memory: Arc<MemoryGauge>,
     pub(crate) load: Load,
     pub(crate) started: Instant,
-    pub(crate) overview: http::Overview,
     /// Limits the number of clients at both doors.
     pub(crate) places: Arc<ConnectionLimit>,
-    /// The state that all Redis clients of this node share.
-    pub(crate) redis: resp::Shared,
-    /// The databases that Redis clients are choosing for the first time.
-    pub(crate) openings: databases::Openings,
     /// Limits the memory for requests that are arriving or being served.
     pub(crate) rooms: Arc<MemoryLimit>,
     /// Held while a user is changed.
@@ -116,10 +113,7 @@ impl Service {
             host,
             load,
             started: Instant::now(),
-            overview: http::Overview::default(),
             places: ConnectionLimit::new(files_max),
-            redis: resp::Shared::new(&memory.budget),
-            openings: databases::Openings::default(),
             rooms: MemoryLimit::new(memory.budget.arriving_bytes(), memory.budget.turn_bytes()),
             memory,
             changes_of_users: tokio::sync::Mutex::default(),

@@ -3,16 +3,20 @@
 
 pub(crate) mod env;
 
-use crate::doors::{ConnectionPermit, http, resp};
+use crate::doors::Doors;
+use crate::doors::{http, resp};
 use crate::keys::{ShardHandle, put_back_for_ever};
+use crate::net::ConnectionPermit;
+use crate::net::Door;
+use crate::net::Phase;
 use crate::net::caller;
 use crate::net::emptied;
 use crate::os::random::Random;
 use crate::peers::{Links, Peers, Relay};
-use crate::run::Phase;
 use crate::runtime::inbox::Inbox;
-use crate::runtime::mailbox::{Door, Letter, Serve, live_here};
+use crate::runtime::mailbox::{Letter, Serve, live_here};
 use crate::service::Service;
+use crate::service::sampling;
 use crate::shard::env::TokioEnv;
 use crate::telemetry::load::imbalance_of;
 use crate::telemetry::metrics::ShardMetrics;
@@ -35,9 +39,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
 /// What a shard needs for its start.
+#[derive(Clone)]
 pub(crate) struct Plan {
-    pub(crate) index: usize,
     pub(crate) service: Arc<Service>,
+    pub(crate) doors: Doors,
     /// The time when the process started.
     pub(crate) start: Duration,
     /// The size of the cache of decoded records, in bytes.
@@ -48,28 +53,29 @@ pub(crate) struct Plan {
     pub(crate) script_ms: u64,
     /// How often background work runs.
     pub(crate) upkeep: Upkeep,
-    /// Gets a message once the shard is open, or with the reason why it is not.
-    pub(crate) opened: oneshot::Sender<Result<(), String>>,
 }
 
+/// Gets a message once the shard is open, or the reason why it is not.
+type Opened = oneshot::Sender<Result<(), String>>;
+
 /// Runs a shard on the present thread until the process stops.
-pub(crate) fn main(plan: Plan) {
+pub(crate) fn main(index: usize, plan: Plan, opened: Opened) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(Default::default());
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(e) => {
             // Ignores an error: the receiver only stops waiting if the start has failed already.
-            let _ = plan.opened.send(Err(format!("a thread's event loop cannot be made: {e}")));
+            let _ = opened.send(Err(format!("a thread's event loop cannot be made: {e}")));
             return;
         }
     };
-    let (shards, index) = (plan.service.shards.clone(), plan.index);
-    runtime.block_on(live(plan));
+    let shards = plan.service.shards.clone();
+    runtime.block_on(live(index, plan, opened));
     shards.close(index);
 }
 
-async fn live(plan: Plan) {
-    let Plan { index, service, start, cache_bytes, hint_bytes_max, script_ms, upkeep, opened } = plan;
+async fn live(index: usize, plan: Plan, opened: Opened) {
+    let Plan { service, doors, start, cache_bytes, hint_bytes_max, script_ms, upkeep } = plan;
     let shards = service.shards.clone();
     let metrics = Rc::new(ShardMetrics::new(&service.metrics, index));
     let inbox = Rc::new(Inbox::default());
@@ -132,7 +138,7 @@ async fn live(plan: Plan) {
     spawn_local(measure(node.clone(), service.clone(), index, links, inbox.clone(), metrics.clone()));
     if index == 0 {
         let service = service.clone();
-        spawn_local(async move { service.metrics.standing.follow(&service).await });
+        spawn_local(async move { sampling::run_loop(&service).await });
     }
     let serve: Rc<Serve> = {
         let (node, service) = (node.clone(), service.clone());
@@ -147,6 +153,7 @@ async fn live(plan: Plan) {
     let random = Rc::new(Random::default());
     let shard = ShardHandle {
         service: service.clone(),
+        keys: doors.keys,
         node,
         index,
         metrics,
@@ -155,8 +162,9 @@ async fn live(plan: Plan) {
         receipts: Rc::default(),
     };
     spawn_local(put_back_for_ever(shard.clone(), put_back));
-    let router = http::router(service.clone()).layer(map_response_with_state(service.clone(), part));
-    let receiver = Receiver { start, serve, router, shard, inbox, peers };
+    let router =
+        http::router(service.clone(), doors.overview).layer(map_response_with_state(service.clone(), part));
+    let receiver = Receiver { start, serve, router, shard, redis: doors.redis, inbox, peers };
     let mut phase = service.phase.clone();
     if opened.send(Ok(())).is_err() {
         return;
@@ -182,6 +190,7 @@ struct Receiver {
     serve: Rc<Serve>,
     router: Router,
     shard: ShardHandle,
+    redis: Arc<resp::Shared>,
     inbox: Rc<Inbox>,
     peers: Rc<Peers>,
 }
@@ -231,7 +240,10 @@ impl Receiver {
                 spawn_local(emptied::serve(self.start, caller::serve(address, serve)));
             }
             Door::Resp => {
-                spawn_local(emptied::serve(self.start, resp::serve(self.shard.clone(), socket, permit)));
+                spawn_local(emptied::serve(
+                    self.start,
+                    resp::serve(self.shard.clone(), self.redis.clone(), socket, permit),
+                ));
             }
         }
     }

@@ -4,3 +4,37 @@ pub mod escapes;
 pub mod figures;
 pub(crate) mod options;
 pub mod time;
+
+use std::net::SocketAddr;
+
+/// Returns the known word that is most similar to a mistyped one, or `None` if no known word is similar enough to be
+/// the one that was meant.
+pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    known
+        .into_iter()
+        .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
+        .filter(|(likeness, _)| *likeness > 0.8)
+        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .map(|(_, candidate)| candidate)
+}
+
+/// Returns an address as people write it. At a socket for both families, clients with IPv4 come from `::ffff:10.0.0.1`.
+pub(crate) fn plain_address(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_with_ipv4_are_named_so_at_a_socket_for_both_families() {
+        for (seen, named) in [
+            ("[::ffff:10.0.0.1]:5000", "10.0.0.1:5000"),
+            ("10.0.0.1:5000", "10.0.0.1:5000"),
+            ("[fd00::1]:5000", "[fd00::1]:5000"),
+        ] {
+            assert_eq!(plain_address(seen.parse().unwrap()).to_string(), named);
+        }
+    }
+}

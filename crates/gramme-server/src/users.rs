@@ -202,5 +202,11 @@ impl Users {
 /// The name that Redis has for a client that gives none.
 pub(crate) const DEFAULT: &str = "default";
 
+/// Returns the name of a user as the log may show it. People also type a token in the place of a name, so a name that no
+/// user has is left out.
+pub(crate) fn name_for_log<'n>(users: &Users, name: &'n str, is_done: bool) -> &'n str {
+    if is_done || users.get(name).is_some() { name } else { "(no such user)" }
+}
+
 #[cfg(test)]
 mod tests;

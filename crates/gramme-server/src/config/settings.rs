@@ -8,6 +8,7 @@
 
 mod birth;
 mod keys;
+pub(crate) mod log_filter;
 mod read;
 
 pub use keys::{KEYS, Key, Kind};

@@ -236,7 +236,7 @@ impl Tls {
 }
 
 fn now() -> u64 {
-    crate::shard::env::wall_ms() / 1000
+    crate::os::clock::wall_ms() / 1000
 }
 
 /// The time between two checks of the files.

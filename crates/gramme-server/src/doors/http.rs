@@ -14,12 +14,12 @@ mod methods;
 mod problem;
 mod routes;
 
-use super::ConnectionPermit;
 use crate::config::tls::Begun;
+use crate::net::ConnectionPermit;
+use crate::net::Door;
+use crate::net::Phase;
 use crate::net::connection_limit;
 use crate::net::memory_limit::PATIENCE;
-use crate::run::Phase;
-use crate::runtime::mailbox::Door;
 use crate::service::{Service, failure_of};
 use crate::telemetry::metrics::{Op, RequestResult, ShardMetrics};
 pub(crate) use admin::overview::Overview;
@@ -28,6 +28,7 @@ use data::kv;
 
 use axum::Router;
 use axum::body::Body;
+use axum::extract::FromRef;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
@@ -54,9 +55,28 @@ enum Answered {
     Failed(Outcome),
 }
 
+/// What the handlers of routes can ask for with `State`.
+#[derive(Clone)]
+struct RouterState {
+    service: Arc<Service>,
+    overview: Arc<Overview>,
+}
+
+impl FromRef<RouterState> for Arc<Service> {
+    fn from_ref(state: &RouterState) -> Self {
+        state.service.clone()
+    }
+}
+
+impl FromRef<RouterState> for Arc<Overview> {
+    fn from_ref(state: &RouterState) -> Self {
+        state.overview.clone()
+    }
+}
+
 /// Makes the router, which has all [`routes`] of this door.
-pub(crate) fn router(service: Arc<Service>) -> Router {
-    let add = |router: Router<Arc<Service>>, route: &'static routes::Route| {
+pub(crate) fn router(service: Arc<Service>, overview: Arc<Overview>) -> Router {
+    let add = |router: Router<RouterState>, route: &'static routes::Route| {
         let handler = (route.handler)();
         let handler = match route.order {
             Some(_) => handler.route_layer(from_fn_with_state((service.clone(), route), admit::audited)),
@@ -69,7 +89,7 @@ pub(crate) fn router(service: Arc<Service>) -> Router {
         .fold(Router::new(), add)
         .fallback(async || Problem::unknown_path())
         .method_not_allowed_fallback(methods::refuse)
-        .with_state(service.clone())
+        .with_state(RouterState { service: service.clone(), overview })
 }
 
 /// Serves one client until it hangs up, or until this node drains and has answered the client's request. A client that

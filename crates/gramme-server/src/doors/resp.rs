@@ -10,12 +10,11 @@ pub(crate) mod dispatch;
 mod session;
 mod state;
 
-use super::ConnectionPermit;
 use crate::config::tls::{Begun, HANDSHAKE};
 use crate::keys::ShardHandle;
+use crate::net::ConnectionPermit;
+use crate::net::Phase;
 use crate::net::memory_limit::{MemoryPermit, Silent};
-pub(crate) use crate::peers::channels::Channels;
-use crate::run::Phase;
 use bytes::BytesMut;
 use conn::connection::{Connection, Moved};
 use conn::pipeline::{Batch, Taken, take_commands};
@@ -24,13 +23,20 @@ use gramme_commands::{glob, table, word};
 use gramme_core::limits::{ARRIVING_SMALL_BYTES, PIPELINE_BYTES_MAX, UNREAD_PAUSE_BYTES};
 use gramme_wire::resp::Parser;
 use session::Session;
+use state::RespShard;
 pub(crate) use state::Shared;
 use state::clients;
+use std::sync::Arc;
 use tokio::net::TcpStream;
 
 /// Serves one client until it hangs up or breaks the protocol, or until this node drains.
-pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: ConnectionPermit) {
-    let shard = shard.for_connection();
+pub(crate) async fn serve(
+    shard: ShardHandle,
+    redis: Arc<Shared>,
+    socket: TcpStream,
+    permit: ConnectionPermit,
+) {
+    let shard = RespShard { shard: shard.for_connection(), redis };
     let mut phase = shard.service.phase.clone();
     let socket = match permit.begin(socket, &phase).await {
         Some(Begun::Stream(socket)) => socket,
@@ -41,7 +47,7 @@ pub(crate) async fn serve(shard: ShardHandle, socket: TcpStream, permit: Connect
     let mut draining = std::pin::pin!(phase.wait_for(|phase| *phase != Phase::Serving));
     let mut must_go = std::pin::pin!(permit.must_go());
     let (Ok(address), Ok(door)) = (socket.peer_addr(), socket.local_addr()) else { return };
-    let mut session = Session::new(&shard.service, address, door);
+    let mut session = Session::new(&shard, address, door);
     let mut sent_away = std::pin::pin!(clients::sent_away(session.listed.client().clone()));
     let mut parser = Parser::new();
     let command_bytes = shard.service.memory.budget.command_bytes();

@@ -2,7 +2,8 @@
 
 use crate::config::cluster_file::ClusterFile;
 use crate::config::settings::Settings;
-use crate::run::{Addresses, Server, Sockets};
+use crate::net::Addresses;
+use crate::run::{Server, Sockets};
 use gramme_core::gossip::user::Right::{self, Admin, Metrics, Read, Write};
 use gramme_core::{Layout, Member};
 use serde_json::Value;

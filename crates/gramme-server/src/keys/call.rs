@@ -35,6 +35,7 @@ impl Route for Service {
 #[derive(Clone)]
 pub(crate) struct ShardHandle {
     pub(crate) service: Arc<Service>,
+    pub(crate) keys: Arc<super::Shared>,
     pub(crate) node: Node,
     pub(crate) index: usize,
     pub(crate) metrics: Rc<ShardMetrics>,

@@ -1,6 +1,6 @@
 //! The databases that Redis clients choose by number. Each is a bucket of mode `lww`.
 
-use super::buckets;
+use super::{ShardHandle, buckets};
 use crate::service::{Service, failure_of};
 pub(crate) use gramme_core::bucket::BUCKETS_OF_DATABASES as BUCKETS;
 use gramme_core::bucket::{BucketSettings, Mode};
@@ -35,11 +35,12 @@ struct Opening {
 /// Prepares a database for use. When a client first chooses it, its bucket gets the mode `lww` at every node. If
 /// somebody already uses a bucket of that name that keeps siblings, the bucket stays as it is, and the database cannot
 /// be used.
-pub(crate) async fn open(service: &Service, number: usize) -> Result<(), Closed> {
+pub(crate) async fn open(shard: &ShardHandle, number: usize) -> Result<(), Closed> {
+    let service = &shard.service;
     if number == 0 || is_open(service, number).await == Ok(true) {
         return Ok(());
     }
-    let opening = &service.openings.0[number];
+    let opening = &shard.keys.openings.0[number];
     let ended = opening.ended.load(Relaxed);
     let mut last = opening.last.lock().await;
     if opening.ended.load(Relaxed) == ended {

@@ -104,7 +104,7 @@ pub(crate) async fn commit(
     // Other commands may look at the values too.
     let only_presence =
         matches!(commands, [one] if matches!(one.looks(), Looks::Nothing | Looks::Hopes | Looks::Presence));
-    let queues = &client.shard.service.redis.busy;
+    let queues = &client.shard.keys.busy;
     let written = || commands.iter().filter(|it| it.writes()).flat_map(|it| it.keys());
     let mut alone = queues.wait(written().cloned()).await;
     let mut has_queued = false;
@@ -129,7 +129,7 @@ pub(crate) async fn commit(
             if let Some(turn) = &mut turn {
                 // Only a few transactions at a time may keep large replies while others run.
                 if draft.budget.replied() > UNREAD_PAUSE_BYTES && work.turn.is_none() {
-                    work.turn = client.shard.service.redis.unread.turn(&client.shard.metrics).await;
+                    work.turn = client.shard.keys.unread.turn(&client.shard.metrics).await;
                 }
                 turn.step().await;
             }
@@ -231,7 +231,7 @@ struct Work<'e, 'c> {
 impl Work<'_, '_> {
     async fn read(&mut self, keys: Vec<Key>, only_presence: bool) -> Result<(), Refusal> {
         let mut bytes: usize = self.found.values().map(bytes_of).sum();
-        let (unread, mut left) = (&self.client.shard.service.redis.unread, &keys[..]);
+        let (unread, mut left) = (&self.client.shard.keys.unread, &keys[..]);
         while !left.is_empty() {
             if bytes > UNREAD_PAUSE_BYTES && self.turn.is_none() {
                 self.turn = unread.turn(&self.client.shard.metrics).await;

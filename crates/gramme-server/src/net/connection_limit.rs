@@ -3,10 +3,9 @@
 //! disconnected.
 
 use crate::config::tls::{Begun, ClientStream, Tls};
-use crate::doors::http::too_many_clients;
+use crate::net::Door;
+use crate::net::Phase;
 use crate::os::files;
-use crate::run::Phase;
-use crate::runtime::mailbox::Door;
 use gramme_core::limits::{CLIENTS_MAX, REFUSED_MAX};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -90,14 +89,16 @@ impl ConnectionLimit {
     }
 
     /// Refuses a client because all places are taken.
-    pub(crate) fn refuse(self: &Arc<Self>, door: Door, tls: Option<&Arc<Tls>>, socket: TcpStream) {
+    pub(crate) fn refuse(
+        self: &Arc<Self>,
+        door: Door,
+        tls: Option<&Arc<Tls>>,
+        socket: TcpStream,
+        reply: Vec<u8>,
+    ) {
         self.refused.fetch_add(1, Relaxed);
         self.refused_ever.fetch_add(1, Relaxed);
-        let words = match door {
-            Door::Http => too_many_clients(),
-            Door::Resp => b"-ERR max number of clients reached\r\n".to_vec(),
-        };
-        self.dismiss(door, tls, socket, move |_| words);
+        self.dismiss(door, tls, socket, move |_| reply);
     }
 
     /// Disconnects a client with what `words` returns for the beginning of its request. Only a few clients at a time get

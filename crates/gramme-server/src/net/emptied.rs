@@ -2,7 +2,7 @@
 //! Whatever comes later is new, so a node that stood still before that need not refuse it. A connection and all of its
 //! requests run in one task, and the task keeps the time.
 
-use crate::shard::env::mono;
+use crate::os::clock::mono;
 use gramme_node::Mono;
 use std::cell::Cell;
 use std::future::Future;

@@ -1,12 +1,12 @@
 //! The data that all shards of this process need for their connections to peers: the identity of this node, and the
 //! ring. Shard 0 updates the ring whenever it changes.
 
+use super::channels::Channels;
 use super::scripts::Scripts;
 use super::{Presence, Roster};
 use crate::config::identity::Identity;
 use crate::config::tls::Tls;
-use crate::doors::resp::Channels;
-use crate::shard::env::wall_ms;
+use crate::os::clock::wall_ms;
 use crate::users::Users;
 use gramme_core::context::Secret;
 use gramme_core::gossip::level::NUMBERS_FROM;

@@ -3,9 +3,9 @@
 
 use super::{RunError, Sockets, runtime};
 use crate::config::tls::Tls;
-use crate::doors::ConnectionLimit;
 use crate::doors::http::while_opening;
-use crate::runtime::mailbox::Door;
+use crate::net::ConnectionLimit;
+use crate::net::Door;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::JoinHandle;

@@ -3,7 +3,10 @@
 use super::{Phase, RunError};
 use crate::config::settings::{ClientTls, Settings};
 use crate::config::tls::Tls;
-use crate::runtime::mailbox::{Door, Letter};
+use crate::doors::{self, Doors};
+use crate::net::Addresses;
+use crate::net::Door;
+use crate::runtime::mailbox::Letter;
 use crate::service::Service;
 use gramme_core::limits::CLIENTS_MAX;
 use gramme_storage::Engine;
@@ -12,15 +15,6 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// The addresses at which a server listens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Addresses {
-    pub http: SocketAddr,
-    /// The Redis door.
-    pub resp: SocketAddr,
-    pub peer: SocketAddr,
-}
 
 /// The listening sockets of a server.
 #[derive(Debug)]
@@ -60,15 +54,15 @@ impl Sockets {
 
 /// Accepts connections and deals them to the shards until the doors close. Also updates the figures of the store and of
 /// open files.
-pub(super) async fn deal(service: Arc<Service>, sockets: Sockets) {
+pub(super) async fn deal(service: Arc<Service>, doors: Doors, sockets: Sockets) {
     let mut phase = service.phase.clone();
     let tls = service.cluster.tls.as_ref().and_then(|tls| tls.for_clients(sockets.client_tls));
-    let doors = async {
+    let serving = async {
         tokio::join!(
             deal_door(&service, sockets.http, Some(Door::Http), tls.as_ref()),
             deal_door(&service, sockets.resp, Some(Door::Resp), tls.as_ref()),
             deal_door(&service, sockets.peer, None, None),
-            service.redis.watch_master(&service),
+            doors.redis.watch_master(&service),
             async {
                 if let Some(tls) = &service.cluster.tls {
                     tls.follow_files().await;
@@ -80,14 +74,14 @@ pub(super) async fn deal(service: Arc<Service>, sockets: Sockets) {
                     service.metrics.observe_store(&service.store.take_sync_nanos(), service.store.stats());
                     service.metrics.observe_files(service.places.measure(), service.places.files_max());
                     service.places.report(&mut reported);
-                    service.redis.sample(&service);
+                    doors.redis.sample(&service);
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             }
         )
     };
     tokio::select! {
-        _ = doors => {}
+        _ = serving => {}
         _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
     }
 }
@@ -107,7 +101,7 @@ async fn deal_door(service: &Service, listener: TcpListener, door: Option<Door>,
                 Some(door) => match service.places.admit(door, tls) {
                     Some(permit) => Letter::Client(permit, socket.into_std()?),
                     None => {
-                        service.places.refuse(door, tls, socket);
+                        service.places.refuse(door, tls, socket, doors::too_many_clients(door));
                         return Ok(());
                     }
                 },

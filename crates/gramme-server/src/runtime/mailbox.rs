@@ -7,7 +7,7 @@
 //! are rare, and a mailbox always takes them.
 
 use crate::config::tls::Secured;
-use crate::doors::ConnectionPermit;
+use crate::net::ConnectionPermit;
 use crate::net::emptied;
 use bytes::BytesMut;
 use gramme_node::request::{Call, Response};
@@ -48,15 +48,7 @@ pub(crate) struct Handed {
     /// The bytes that were read from the socket and not decoded yet.
     pub(crate) read: BytesMut,
     /// The seat in the roster that belongs to this connection.
-    pub(crate) seat: crate::peers::Seat,
-}
-
-/// The protocols that clients speak.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Door {
-    Http,
-    /// The Redis protocol.
-    Resp,
+    pub(crate) seat: crate::net::roster::Seat,
 }
 
 /// Starts a call on a shard's own thread, and sends its answer back.

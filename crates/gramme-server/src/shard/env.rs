@@ -3,6 +3,7 @@
 //! Each shard has its own, and only the shard's thread uses it.
 
 use crate::config::store::Store;
+use crate::os::clock::{boot_time, mono, wall_ms};
 use crate::os::random::Random;
 use crate::os::script_timer;
 use crate::peers::{ClusterState, Links, Relay};
@@ -25,7 +26,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 pub(crate) struct TokioEnv {
     /// The time when this process started, by [`boot_time`]. It is the same for all shards of the process.
@@ -239,28 +240,4 @@ async fn look_at_ring(cluster: &ClusterState, shards: &Shards, may_begin: bool) 
             tracing::warn!("this node could not record that its store is whole, and tries again: {e}")
         }
     }
-}
-
-/// Returns the time by the clock of all shards of a process that started at `start`.
-pub(crate) fn mono(start: Duration) -> Mono {
-    Mono(u64::try_from(boot_time().saturating_sub(start).as_nanos()).unwrap_or(u64::MAX))
-}
-
-/// Returns the time since this machine started. Unlike an `Instant` it also counts while the machine is suspended. So a
-/// node notices that it was suspended, and refuses the writes that waited in its sockets.
-pub(crate) fn boot_time() -> Duration {
-    let time = rustix::time::clock_gettime(CLOCK);
-    Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32)
-}
-
-#[cfg(target_os = "linux")]
-const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
-
-/// Returns the milliseconds since 1970 by the wall clock, or 0 if the clock shows an earlier time.
-pub(crate) fn wall_ms() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
 }

@@ -40,7 +40,7 @@ impl HostReport {
             "files_max": files_max,
             "open_doors": self.open_doors,
             "certificate": self.tls.as_ref().map(Tls::json),
-            "time_ms": crate::shard::env::wall_ms(),
+            "time_ms": crate::os::clock::wall_ms(),
         })
     }
 

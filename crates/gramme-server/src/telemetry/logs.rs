@@ -3,6 +3,7 @@
 //! If something fails in the storage engine, the engine writes the reason through the crate `log`. These messages join
 //! the others under the module `fjall`; `log.level = "info,fjall=debug"` shows more of them.
 
+use crate::config::settings::log_filter::filter;
 use crate::config::settings::{LogFormat, Settings};
 use crate::telemetry::audit;
 use crate::text::escapes;
@@ -115,34 +116,6 @@ const ENGINE_LEVELS: [(log::Level, Level); 5] = [
     (log::Level::Debug, Level::TRACE),
     (log::Level::Trace, Level::TRACE),
 ];
-
-/// Reads the setting `log.level`: a level, and levels of single modules, such as `info,gramme_node=debug`.
-pub(crate) fn filter(text: &str) -> Result<Targets, String> {
-    let text = if text.trim().is_empty() { "info" } else { text };
-    let mut filter = Targets::new().with_default(LevelFilter::ERROR);
-    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        filter = match part.split_once('=') {
-            Some((module, word)) => filter.with_target(module.trim(), level(word.trim())?),
-            // If a module has no level, the log shows all of its lines.
-            None if part.starts_with("gramme") => filter.with_target(part, LevelFilter::TRACE),
-            None => filter.with_default(level(part)?),
-        };
-    }
-    Ok(filter)
-}
-
-/// Reads a level, also by the names that other programs use.
-fn level(word: &str) -> Result<LevelFilter, String> {
-    Ok(match &*word.to_ascii_lowercase() {
-        "off" | "none" => LevelFilter::OFF,
-        "error" | "critical" | "fatal" => LevelFilter::ERROR,
-        "warn" | "warning" => LevelFilter::WARN,
-        "info" | "notice" => LevelFilter::INFO,
-        "debug" | "verbose" => LevelFilter::DEBUG,
-        "trace" => LevelFilter::TRACE,
-        _ => return Err(format!("{word:?} is no level")),
-    })
-}
 
 #[cfg(test)]
 mod tests {

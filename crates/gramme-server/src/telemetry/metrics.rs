@@ -15,9 +15,10 @@ mod standing;
 mod text;
 
 pub(crate) use labels::{Op, RequestResult};
+pub(crate) use standing::Sample;
 pub(crate) use text::Format;
 
-use crate::runtime::mailbox::Door;
+use crate::net::Door;
 use crate::telemetry::tally::{Past, Tally};
 use events::word_of;
 use families::Families;

@@ -64,7 +64,7 @@ pub(crate) fn tag(name: &str, text: &str) -> Result<u64, String> {
 
 /// Returns the error for an unknown word. It suggests the nearest known word, or lists all.
 pub(crate) fn unknown(what: &str, word: &str, known: &[&str]) -> String {
-    let hint = match crate::nearest(word, known.iter().copied()) {
+    let hint = match crate::text::nearest(word, known.iter().copied()) {
         Some(near) => format!("did you mean {near}?"),
         None => format!("known are {}", known.join(", ")),
     };

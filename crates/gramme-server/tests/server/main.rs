@@ -15,6 +15,7 @@ mod guarantees;
 mod http;
 mod join;
 mod large_collections;
+mod layers;
 mod life;
 mod lists;
 mod messages;

@@ -104,7 +104,7 @@ pub const KEYS: &[Key] = &[
         )
     }),
     key("log.level", Kind::Text, |d, v| {
-        crate::telemetry::logs::filter(v).map_err(|_| {
+        super::log_filter::filter(v).map_err(|_| {
             format!("is {v:?}: use error, warn, info, debug, trace, or a filter such as \"info,gramme_node=debug\"")
         })?;
         keep(&mut d.log_level, v)

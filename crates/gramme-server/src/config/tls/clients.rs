@@ -6,9 +6,9 @@
 
 use super::Tls;
 use crate::config::settings::ClientTls;
-use crate::net::caller::plain_address;
-use crate::net::memory_limit::PATIENCE;
+use crate::text::plain_address;
 use futures_util::FutureExt;
+use gramme_core::limits::SILENT_MS;
 use gramme_wire::hello::OWN_AUTHORITY;
 use rustls::server::{Acceptor, ClientHello};
 use std::io::{self, IoSlice};
@@ -53,7 +53,7 @@ impl Tls {
         if sent > 0 && first[0] == HANDSHAKE {
             // Boxed, so that plain connections do not carry its size.
             let handshake = Box::pin(self.greet(socket));
-            let secured = timeout(PATIENCE, handshake).await??;
+            let secured = timeout(Duration::from_millis(SILENT_MS), handshake).await??;
             return Ok(Begun::Stream(ClientStream::Secured(Box::new(secured))));
         }
         let may_be_plain = !self.is_required() || socket.peer_addr()?.ip().to_canonical().is_loopback();

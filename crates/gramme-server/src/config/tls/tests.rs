@@ -203,7 +203,7 @@ async fn a_handshake_that_never_ends_is_given_up() {
     let (_client, socket) = begun_with(&[HANDSHAKE]).await;
     let begun = tokio::time::Instant::now();
     assert_eq!(tls.begin(socket).await.err().unwrap().kind(), io::ErrorKind::TimedOut);
-    assert!(begun.elapsed() >= crate::net::memory_limit::PATIENCE);
+    assert!(begun.elapsed() >= std::time::Duration::from_millis(gramme_core::limits::SILENT_MS));
 }
 
 #[tokio::test]

@@ -188,7 +188,7 @@ fn shown(users: &Users, route: &Route, uri: &Uri, is_done: bool) -> String {
     let named = route.path.split_once("{user}").and_then(|(before, _)| uri.path().strip_prefix(before));
     let Some(named) = named else { return uri.to_string() };
     let (name, rest) = named.split_at(named.find('/').unwrap_or(named.len()));
-    format!("/v1/users/{}{rest}", audit::shown(users, name, is_done))
+    format!("/v1/users/{}{rest}", crate::users::name_for_log(users, name, is_done))
 }
 
 /// How many bytes of an order's body the audit log has.

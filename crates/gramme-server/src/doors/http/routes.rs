@@ -1,17 +1,17 @@
 //! All routes of the HTTP door: for each path and method the right that it needs, whether it is an order, and the code
 //! that answers. The door refuses a user who lacks the right before that code runs.
 
+use super::RouterState;
 use super::admin::{
     buckets, changes, cluster, overview, plan, records, repair, restore, ring, transfers, ui, upgrade, users,
 };
 use super::data::{fields, kv, list};
 use super::input;
-use crate::service::Service;
 use axum::http::{Method, Uri};
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use gramme_core::gossip::user::Right;
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 /// One method of one path.
 pub(super) struct Route {
@@ -20,7 +20,7 @@ pub(super) struct Route {
     pub(super) needs: Needs,
     /// What the audit log says of a request; `None` if the request changes neither the cluster nor buckets nor users.
     pub(super) order: Option<Order>,
-    pub(super) handler: fn() -> MethodRouter<Arc<Service>>,
+    pub(super) handler: fn() -> MethodRouter<RouterState>,
 }
 
 /// What a client must be allowed to do.
@@ -139,7 +139,7 @@ const fn row(
     path: &'static str,
     needs: Needs,
     order: Option<Order>,
-    handler: fn() -> MethodRouter<Arc<Service>>,
+    handler: fn() -> MethodRouter<RouterState>,
 ) -> Route {
     Route { method, path, needs, order, handler }
 }

@@ -19,7 +19,8 @@ use super::dispatch::command::Command;
 use super::dispatch::handlers::{Handler, ReplyFuture, handler};
 use super::dispatch::parts;
 use super::state::clients::Listed;
-use super::{ShardHandle, table, word};
+use super::{table, word};
+use crate::doors::resp::RespShard;
 use crate::keys::databases;
 use crate::keys::databases::Closed;
 use crate::peers::Delivery;
@@ -41,7 +42,6 @@ use gramme_wire::resp::Version;
 use std::cell::Cell;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Instant;
 use subscribe::{SUBJECTS, Subscriptions};
 
@@ -79,8 +79,8 @@ pub(super) enum Dispatched {
 
 impl Session {
     /// Starts the state of a new connection.
-    pub(super) fn new(service: &Arc<Service>, address: SocketAddr, door: SocketAddr) -> Session {
-        let listed = Listed::new(service, address, door);
+    pub(super) fn new(shard: &RespShard, address: SocketAddr, door: SocketAddr) -> Session {
+        let (service, listed) = (&shard.service, Listed::new(shard, address, door));
         let mut session = Session {
             subscriptions: Subscriptions::new(service, listed.client().id),
             listed,
@@ -173,7 +173,7 @@ impl Session {
 
     /// Checks a command: is it known, is the number of its arguments right, and is the client authenticated? Redis
     /// checks the same. Between MULTI and EXEC the command is queued.
-    pub(super) fn dispatch(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Dispatched {
+    pub(super) fn dispatch(&mut self, shard: &RespShard, args: &[Bytes]) -> Dispatched {
         let entry = self.permitted(&shard.service, args);
         let entry = entry.and_then(|entry| self.refuse_listener(entry).map_or(Ok(entry), Err));
         if let Ok(entry) = entry {
@@ -200,7 +200,7 @@ impl Session {
         state.queued = self.queue.as_ref().map(Queue::len);
     }
 
-    fn understand(&self, shard: &ShardHandle, entry: &'static Entry, args: &[Bytes]) -> Dispatched {
+    fn understand(&self, shard: &RespShard, entry: &'static Entry, args: &[Bytes]) -> Dispatched {
         if let [_, subcommand] = args
             && subcommand.eq_ignore_ascii_case(b"help")
             && let Some(help) = help::reply(entry.name)
@@ -240,7 +240,7 @@ impl Session {
     }
 
     /// Runs a command about the connection or the server.
-    pub(super) async fn execute(&mut self, shard: &ShardHandle, entry: &Entry, args: &[Bytes]) -> Reply {
+    pub(super) async fn execute(&mut self, shard: &RespShard, entry: &Entry, args: &[Bytes]) -> Reply {
         match handler(entry) {
             Some(Handler::Session(run)) => run(self, shard, args),
             Some(Handler::Connection(run)) => run(self, shard, args).await,
@@ -252,7 +252,7 @@ impl Session {
 
     /// Opens the client's database if SELECT could not. If that is still impossible, returns the error for a command that
     /// needs the database.
-    pub(super) async fn open_database(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Option<Reply> {
+    pub(super) async fn open_database(&mut self, shard: &RespShard, args: &[Bytes]) -> Option<Reply> {
         if !self.scope.is_closed {
             return None;
         }
@@ -261,7 +261,7 @@ impl Session {
         if self.queue.is_some() != (entry.name == "exec") {
             return None;
         }
-        let refusal = match databases::open(&shard.service, self.scope.database).await {
+        let refusal = match databases::open(shard, self.scope.database).await {
             Ok(()) => {
                 self.scope.is_closed = false;
                 return None;
@@ -284,17 +284,17 @@ impl Session {
         }
     }
 
-    pub(super) fn echo(&mut self, _: &ShardHandle, args: &[Bytes]) -> Reply {
+    pub(super) fn echo(&mut self, _: &RespShard, args: &[Bytes]) -> Reply {
         Reply::Value(args[1].clone())
     }
 
-    pub(super) fn quit(&mut self, _: &ShardHandle, _: &[Bytes]) -> Reply {
+    pub(super) fn quit(&mut self, _: &RespShard, _: &[Bytes]) -> Reply {
         self.over = true;
         Reply::Ok
     }
 
     /// `RESET`: puts the connection into the state of a new one.
-    pub(super) fn reset(&mut self, shard: &ShardHandle, _: &[Bytes]) -> Reply {
+    pub(super) fn reset(&mut self, shard: &RespShard, _: &[Bytes]) -> Reply {
         self.listed.client().state().name = Bytes::new();
         let service = &shard.service;
         self.version = Version::Resp2;
@@ -307,7 +307,7 @@ impl Session {
         Reply::Simple("RESET")
     }
 
-    pub(super) fn auth(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Reply {
+    pub(super) fn auth(&mut self, shard: &RespShard, args: &[Bytes]) -> Reply {
         let (user, password) = match args {
             [_, password] => (None, password),
             [_, user, password] => (Some(user), password),
@@ -340,7 +340,7 @@ impl Session {
         }
     }
 
-    pub(super) fn hello(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Reply {
+    pub(super) fn hello(&mut self, shard: &RespShard, args: &[Bytes]) -> Reply {
         let mut version = self.version;
         if let Some(wanted) = args.get(1) {
             version = match std::str::from_utf8(wanted).ok().and_then(|text| text.parse::<i64>().ok()) {
@@ -398,7 +398,7 @@ impl Session {
     }
 
     /// `GRAMME.CONSISTENCY`: sets R and W for those commands of this connection that do not name them.
-    pub(super) fn consistency(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Reply {
+    pub(super) fn consistency(&mut self, shard: &RespShard, args: &[Bytes]) -> Reply {
         match args {
             [_] => {}
             [_, level] if word(level) == "default" => self.scope = Scope { r: None, w: None, ..self.scope },
@@ -413,13 +413,9 @@ impl Session {
 }
 
 /// `PING [text]`: answers an error until this node can serve for the first time.
-pub(super) fn ping<'a>(
-    session: &'a mut Session,
-    shard: &'a ShardHandle,
-    args: &'a [Bytes],
-) -> ReplyFuture<'a> {
+pub(super) fn ping<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a [Bytes]) -> ReplyFuture<'a> {
     Box::pin(async move {
-        match shard.service.redis.waits_for(&shard.service).await {
+        match shard.redis.waits_for(&shard.service).await {
             Some(reason) => Reply::Error(format!("LOADING this node cannot serve yet: {reason}")),
             None => session.pong(args),
         }
@@ -430,7 +426,7 @@ pub(super) fn ping<'a>(
 /// same: many clients take no notice of an error here, and would write into the database that they had before.
 pub(super) fn select<'a>(
     session: &'a mut Session,
-    shard: &'a ShardHandle,
+    shard: &'a RespShard,
     args: &'a [Bytes],
 ) -> ReplyFuture<'a> {
     Box::pin(async move {
@@ -445,7 +441,7 @@ pub(super) fn select<'a>(
             Err(answer) => return answer,
         };
         let Some(database) = number else { return Reply::err("DB index is out of range") };
-        let is_closed = match databases::open(&shard.service, database).await {
+        let is_closed = match databases::open(shard, database).await {
             Ok(()) => false,
             Err(Closed::Failed(_)) => true,
             Err(Closed::Taken) => return taken(database),

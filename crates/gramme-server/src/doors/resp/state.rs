@@ -4,32 +4,43 @@ pub(crate) mod clients;
 pub(crate) mod slow_log;
 pub(crate) mod stats;
 
-use super::conn::unread::Unread;
 use super::session::config::Encodings;
 use super::session::sentinel::failover::Failover;
-use crate::keys::{Arrivals, BusyKeys};
+use crate::keys::ShardHandle;
 use crate::service::Service;
 use crate::service::readiness;
-use crate::telemetry::memory::Budget;
 use crate::telemetry::tally::RedisTally;
 use clients::Clients;
 use slow_log::SlowLog;
 use stats::Figures;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// A shard as Redis connections see it: with the state of this door.
+#[derive(Clone)]
+pub(crate) struct RespShard {
+    pub(crate) shard: ShardHandle,
+    pub(crate) redis: Arc<Shared>,
+}
+
+impl Deref for RespShard {
+    type Target = ShardHandle;
+
+    fn deref(&self) -> &ShardHandle {
+        &self.shard
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(super) clients: Clients,
     pub(super) slow: SlowLog,
-    pub(crate) unread: Unread,
     pub(super) figures: Figures,
     /// Locked while SCRIPT LOAD compiles a long script on another thread.
     pub(super) compiling: tokio::sync::Mutex<()>,
     pub(super) encodings: Encodings,
     pub(super) failover: Failover,
-    pub(crate) busy: BusyKeys,
-    pub(crate) arrivals: Arrivals,
     /// Each client that waits holds a copy.
     pub(super) blocked: Arc<()>,
     /// Whether this node has been able to serve at any time since its start.
@@ -37,10 +48,6 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(budget: &Budget) -> Shared {
-        Shared { unread: Unread::within(budget), ..Shared::default() }
-    }
-
     /// Notes how many commands there were in the last second. Called once a second.
     pub(crate) fn sample(&self, service: &Service) {
         self.figures.sample(&RedisTally::of(&service.metrics.tallies()));

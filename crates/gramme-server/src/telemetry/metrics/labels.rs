@@ -1,6 +1,6 @@
 //! The labels of metrics: each is one of a few words, or the number of a shard.
 
-use crate::runtime::mailbox::Door;
+use crate::net::Door;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 
 pub(crate) use gramme_wire::resp::RequestResult;

@@ -2,11 +2,8 @@
 //! clients should come to it. A figure that is not known is left out, since 0 would be a lie.
 
 use crate::config::tls::Term;
-use crate::service::Service;
-use crate::service::readiness::{Readiness, look};
 use crate::telemetry::host_report::Disk;
 use crate::telemetry::memory::status_bytes;
-use crate::telemetry::tally::latency_json;
 use gramme_node::{Memory, Pressure};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -16,49 +13,32 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use rustix::time::{ClockId, clock_gettime};
 use std::fmt::Error;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 #[derive(Clone, Debug, Default)]
-struct Seen {
-    disk: Option<Disk>,
-    memory: Option<Memory>,
+pub(crate) struct Sample {
+    pub(crate) disk: Option<Disk>,
+    pub(crate) memory: Option<Memory>,
     /// First the certificate of the node, then the one for clients alone.
-    certificates: Vec<Term>,
+    pub(crate) certificates: Vec<Term>,
     /// Whether the node is ready, the number of members, and how many of them it reaches.
-    cluster: Option<(bool, usize, usize)>,
+    pub(crate) cluster: Option<(bool, usize, usize)>,
 }
 
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Standing {
     start_ms: u64,
-    seen: Mutex<Seen>,
+    seen: Mutex<Sample>,
 }
 
 impl Standing {
     /// Begins without any figure except those of the process, which has just started.
     pub(super) fn new() -> Arc<Standing> {
-        Arc::new(Standing { start_ms: crate::shard::env::wall_ms(), seen: Mutex::default() })
+        Arc::new(Standing { start_ms: crate::os::clock::wall_ms(), seen: Mutex::default() })
     }
 
-    /// Looks at the node once a second for ever.
-    pub(crate) async fn follow(&self, service: &Service) {
-        loop {
-            let latency = || latency_json(&service.metrics.tallies());
-            service.metrics.past.look(Instant::now(), latency);
-            let readiness: Readiness = look(service).await;
-            if readiness.has_quorum {
-                service.cluster.presence.has_quorum();
-            }
-            let seen = Seen {
-                disk: service.host.disk().await,
-                memory: Some(service.memory.read()),
-                certificates: service.host.certificates(),
-                cluster: Some((readiness.is_ready(), readiness.members, readiness.reachable)),
-            };
-            *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = seen;
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
+    pub(crate) fn update(&self, sample: Sample) {
+        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = sample;
     }
 }
 
@@ -133,7 +113,7 @@ impl Collector for Standing {
             "Members that this node reaches, itself included.",
             cluster(|(.., reachable)| reachable),
         )?;
-        let now = whole(crate::shard::env::wall_ms()) / 1000.0;
+        let now = whole(crate::os::clock::wall_ms()) / 1000.0;
         let mut certificates = |name: &str, help: &str, figure: &dyn Fn(&Term) -> f64| -> Result<(), Error> {
             let Some(own) = seen.certificates.first() else { return Ok(()) };
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -166,5 +146,3 @@ impl Collector for Standing {
         )?)
     }
 }
-
-const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use crate::doors::http::data::output;
 use crate::doors::http::failed;
 use crate::doors::http::input;
 use crate::doors::http::problem::Problem;
-use crate::runtime::mailbox::Door;
+use crate::net::Door;
 use crate::service::Service;
 use crate::service::readiness;
 use crate::telemetry::host_report;

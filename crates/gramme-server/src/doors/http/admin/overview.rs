@@ -56,10 +56,11 @@ impl Latest {
 /// Answers `GET /v1/cluster/overview`.
 pub(crate) async fn overview(
     State(service): State<Arc<Service>>,
+    State(cached): State<Arc<Overview>>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
-    Ok(service.overview.status.or(gather(&service)).await)
+    Ok(cached.status.or(gather(&service)).await)
 }
 
 async fn gather(service: &Service) -> Value {

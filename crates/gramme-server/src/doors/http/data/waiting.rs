@@ -5,7 +5,7 @@
 
 use super::conditions::{Conditions, Looks};
 use super::output;
-use crate::run::Phase;
+use crate::net::Phase;
 use crate::service::Service;
 use axum::http::HeaderMap;
 use gramme_core::Key;

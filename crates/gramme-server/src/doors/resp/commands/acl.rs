@@ -2,7 +2,7 @@
 
 mod rules;
 
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
 use crate::doors::resp::session::{Session, unknown_subcommand, wrong_number};
 use crate::doors::resp::word;
@@ -17,11 +17,7 @@ use gramme_core::gossip::user::{Grant, Right, Scope, User};
 use gramme_wire::resp::Reply;
 
 /// `ACL subcommand [argument...]`.
-pub(crate) fn acl<'a>(
-    session: &'a mut Session,
-    shard: &'a ShardHandle,
-    args: &'a [Bytes],
-) -> ReplyFuture<'a> {
+pub(crate) fn acl<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a [Bytes]) -> ReplyFuture<'a> {
     Box::pin(async move {
         let users = &shard.service.cluster.users;
         match (&*word(&args[1]), &args[2..]) {
@@ -66,14 +62,14 @@ pub(crate) fn acl<'a>(
     })
 }
 
-async fn set_user(session: &Session, shard: &ShardHandle, name: &[u8], rules: &[Bytes]) -> Reply {
+async fn set_user(session: &Session, shard: &RespShard, name: &[u8], rules: &[Bytes]) -> Reply {
     let name = String::from_utf8_lossy(name).into_owned();
     let set = user_changes::change(&shard.service, &name, |before| {
         let user = rules::apply(before.unwrap_or(User { is_off: true, ..User::default() }), rules);
         user.map(|user| (Some(user), ())).map_err(Unchanged::Declined)
     });
     let set = set.await;
-    let shown = audit::shown(&shard.service.cluster.users, &name, set.is_ok());
+    let shown = crate::users::name_for_log(&shard.service.cluster.users, &name, set.is_ok());
     told(session, &format!("ACL SETUSER {shown}{}", rules::without_secrets(rules)), set.is_ok());
     match set {
         Ok(()) => Reply::Ok,
@@ -81,7 +77,7 @@ async fn set_user(session: &Session, shard: &ShardHandle, name: &[u8], rules: &[
     }
 }
 
-async fn remove_users(session: &Session, shard: &ShardHandle, names: &[Bytes]) -> Reply {
+async fn remove_users(session: &Session, shard: &RespShard, names: &[Bytes]) -> Reply {
     let mut removed = 0;
     for name in names {
         let name = String::from_utf8_lossy(name);
@@ -90,7 +86,8 @@ async fn remove_users(session: &Session, shard: &ShardHandle, names: &[Bytes]) -
         }
         let is_there =
             user_changes::change(&shard.service, &name, |before| Ok((None, before.is_some()))).await;
-        let shown = audit::shown(&shard.service.cluster.users, &name, matches!(is_there, Ok(true)));
+        let shown =
+            crate::users::name_for_log(&shard.service.cluster.users, &name, matches!(is_there, Ok(true)));
         told(session, &format!("ACL DELUSER {shown}"), is_there.is_ok());
         match is_there {
             Ok(is_there) => removed += i64::from(is_there),
@@ -115,7 +112,7 @@ fn refused(why: Unchanged) -> Reply {
 
 /// Returns the user that a client has without a name: the one for `security.token`, or anybody while the cluster is
 /// open.
-fn default_user(shard: &ShardHandle) -> User {
+fn default_user(shard: &RespShard) -> User {
     let service = &shard.service;
     let grants = [Grant { right: Right::Admin, scope: Scope::Everything }].into();
     let is_off = service.token.is_none() && service.cluster.users.stranger(None).is_none();

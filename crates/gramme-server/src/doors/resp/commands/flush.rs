@@ -1,7 +1,8 @@
 //! FLUSHDB and FLUSHALL: empty databases key by key, so a large one takes a while.
 
+use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
-use crate::doors::resp::{ShardHandle, word};
+use crate::doors::resp::word;
 use crate::keys::{buckets, databases};
 use crate::service::of_several;
 use bytes::Bytes;
@@ -12,16 +13,16 @@ use gramme_wire::transact::Receipt;
 use std::cell::Cell;
 
 /// `FLUSHDB [ASYNC | SYNC]`.
-pub(crate) async fn flushdb(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> Reply {
+pub(crate) async fn flushdb(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     flush(shard, scope.database..scope.database + 1, args).await
 }
 
 /// `FLUSHALL [ASYNC | SYNC]`.
-pub(crate) async fn flushall(shard: &ShardHandle, args: &[Bytes]) -> Reply {
+pub(crate) async fn flushall(shard: &RespShard, args: &[Bytes]) -> Reply {
     flush(shard, 0..DATABASES, args).await
 }
 
-async fn flush(shard: &ShardHandle, databases: std::ops::Range<usize>, args: &[Bytes]) -> Reply {
+async fn flush(shard: &RespShard, databases: std::ops::Range<usize>, args: &[Bytes]) -> Reply {
     if !matches!(args, [_]) && !matches!(args, [_, how] if matches!(&*word(how), "async" | "sync")) {
         return Reply::err("syntax error");
     }
@@ -40,7 +41,7 @@ async fn flush(shard: &ShardHandle, databases: std::ops::Range<usize>, args: &[B
     Reply::Ok
 }
 
-async fn clear(shard: &ShardHandle, number: usize, deleted: &Cell<usize>) -> Result<(), Box<Failure>> {
+async fn clear(shard: &RespShard, number: usize, deleted: &Cell<usize>) -> Result<(), Box<Failure>> {
     let service = &*shard.service;
     let note = |receipts: Vec<Receipt>| {
         deleted.set(deleted.get() + receipts.len());

@@ -4,9 +4,10 @@
 //! its place when others are added or deleted. So any node can continue from a cursor, and SCAN finds every key that
 //! exists during the whole scan.
 
+use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::slots;
-use crate::doors::resp::{ShardHandle, word};
+use crate::doors::resp::word;
 use crate::keys::Listing;
 use crate::service::Service;
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 /// `SCAN cursor [MATCH pattern] [COUNT n] [TYPE type]`.
-pub(crate) async fn scan(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> Reply {
+pub(crate) async fn scan(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let service = &shard.service;
     let (mut place, options) = match Place::read(&args[1]).and_then(|at| Ok((at, Options::read(&args[2..])?)))
     {
@@ -150,7 +151,7 @@ fn kind_name(record: &Record) -> &'static str {
 }
 
 /// `KEYS pattern`.
-pub(crate) async fn keys(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> Reply {
+pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let (pattern, prefix) = match Pattern::read(&args[1]) {
         Ok(pattern) => (pattern, glob::prefix(&args[1])),
         Err(refusal) => return refusal,
@@ -183,7 +184,7 @@ pub(crate) async fn keys(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> R
 }
 
 /// `RANDOMKEY`: starts at a random partition, and answers a random key of the first partition that has any.
-pub(crate) async fn randomkey(shard: &ShardHandle, scope: Scope) -> Reply {
+pub(crate) async fn randomkey(shard: &RespShard, scope: Scope) -> Reply {
     let service = &shard.service;
     let count = service.partitions();
     let first = shard.random.word() as usize % count;
@@ -209,7 +210,7 @@ pub(crate) async fn randomkey(shard: &ShardHandle, scope: Scope) -> Reply {
 }
 
 /// `DBSIZE`.
-pub(crate) async fn dbsize(shard: &ShardHandle, scope: Scope) -> Reply {
+pub(crate) async fn dbsize(shard: &RespShard, scope: Scope) -> Reply {
     match size(&shard.service, scope).await {
         Ok(size) => Reply::Integer(size.keys as i64),
         Err(failure) => Reply::Failed(failure),
@@ -217,7 +218,7 @@ pub(crate) async fn dbsize(shard: &ShardHandle, scope: Scope) -> Reply {
 }
 
 /// `CLUSTER COUNTKEYSINSLOT slot`: looks at all keys, since the store does not know slots.
-pub(crate) async fn count_in_slot(shard: &ShardHandle, scope: Scope, slot: u16) -> Reply {
+pub(crate) async fn count_in_slot(shard: &RespShard, scope: Scope, slot: u16) -> Reply {
     let service = &shard.service;
     let counts = stream::iter(0..service.partitions()).map(async |partition| {
         let mut count = 0;

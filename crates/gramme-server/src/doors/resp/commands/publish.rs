@@ -1,7 +1,8 @@
 //! PUBLISH, SPUBLISH and PUBSUB: commands about the subscribers of all nodes.
 
+use crate::doors::resp::RespShard;
 use crate::doors::resp::session::{unknown_subcommand, wrong_number};
-use crate::doors::resp::{ShardHandle, word};
+use crate::doors::resp::word;
 use crate::peers::sentinel_events;
 use bytes::Bytes;
 use gramme_wire::pubsub::Subject;
@@ -27,13 +28,13 @@ impl Publish {
     }
 
     /// Sends the message before it waits for anything, so that messages which run together stay in order.
-    pub(crate) async fn run(&self, shard: &ShardHandle) -> Reply {
+    pub(crate) async fn run(&self, shard: &RespShard) -> Reply {
         Reply::Integer(shard.relay.publish(self.subject, &self.channel, &self.message).await as i64)
     }
 }
 
 /// `PUBSUB question [argument...]`.
-pub(crate) async fn pubsub(shard: &ShardHandle, args: &[Bytes]) -> Reply {
+pub(crate) async fn pubsub(shard: &RespShard, args: &[Bytes]) -> Reply {
     let relay = &shard.relay;
     let question = &*word(&args[1]);
     let subject = if question.starts_with("shard") { Subject::ShardChannel } else { Subject::Channel };

@@ -2,9 +2,10 @@
 
 mod queries;
 
+use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
 use crate::doors::resp::session::{Session, unknown_subcommand, wrong_number};
-use crate::doors::resp::{ShardHandle, word};
+use crate::doors::resp::word;
 use crate::os::script_timer;
 use crate::service::Service;
 use bytes::Bytes;
@@ -36,7 +37,7 @@ pub(crate) fn is_lacking(service: &Service, args: &[Bytes]) -> bool {
 }
 
 /// Asks the other nodes for those of these scripts that this one lacks.
-pub(crate) async fn fetch(shard: &ShardHandle, names: &[Bytes]) {
+pub(crate) async fn fetch(shard: &RespShard, names: &[Bytes]) {
     let service = &shard.service;
     let lacking = |names: &[Bytes]| -> Vec<Bytes> {
         let names = names.iter().filter(|name| name.len() == NAME_BYTES).map(word);
@@ -44,7 +45,7 @@ pub(crate) async fn fetch(shard: &ShardHandle, names: &[Bytes]) {
     };
     // A node that has just started may not have met the others yet.
     let deadline = Instant::now() + Duration::from_millis(REQUEST_MS);
-    while Instant::now() < deadline && service.redis.waits_for(service).await.is_some() {
+    while Instant::now() < deadline && shard.redis.waits_for(service).await.is_some() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     for names in names.chunks(NAMES_PER_QUESTION) {
@@ -63,7 +64,7 @@ pub(crate) async fn fetch(shard: &ShardHandle, names: &[Bytes]) {
 /// `SCRIPT LOAD`, `EXISTS`, `FLUSH` and `KILL`.
 pub(crate) fn script<'a>(
     session: &'a mut Session,
-    shard: &'a ShardHandle,
+    shard: &'a RespShard,
     args: &'a [Bytes],
 ) -> ReplyFuture<'a> {
     Box::pin(async move {
@@ -84,7 +85,7 @@ pub(crate) fn script<'a>(
     })
 }
 
-async fn load(shard: &ShardHandle, text: Text) -> Reply {
+async fn load(shard: &RespShard, text: Text) -> Reply {
     if let Err(refusal) = compile(shard, &text).await {
         return refusal;
     }
@@ -93,18 +94,18 @@ async fn load(shard: &ShardHandle, text: Text) -> Reply {
 }
 
 /// Compiles on the shard's thread if that is quick, and otherwise on another.
-async fn compile(shard: &ShardHandle, text: &Text) -> Result<(), Reply> {
+async fn compile(shard: &RespShard, text: &Text) -> Result<(), Reply> {
     if let Some(result) = script::compile(text, script_timer::start(SHARD_SCRIPT_MS)) {
         return result;
     }
-    let (_turn, text) = (shard.service.redis.compiling.lock().await, text.clone());
+    let (_turn, text) = (shard.redis.compiling.lock().await, text.clone());
     let compiled =
         tokio::task::spawn_blocking(move || script::compile(&text, script_timer::start(SCRIPT_MS)));
     let too_slow = || Err(Reply::err(format_args!("the script takes more than {SCRIPT_MS} ms to compile")));
     compiled.await.ok().flatten().unwrap_or_else(too_slow)
 }
 
-async fn flush(session: &Session, shard: &ShardHandle) -> Reply {
+async fn flush(session: &Session, shard: &RespShard) -> Reply {
     // All users share the scripts.
     let bucket = session.scope.bucket();
     if let Some(who) = session.who().filter(|who| !who.may_with(Right::Write, bucket, b"")) {

@@ -3,7 +3,7 @@
 
 mod exec;
 
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
 use crate::doors::resp::dispatch::{legacy, rounds};
 use crate::doors::resp::session::{Session, help};
@@ -82,7 +82,7 @@ pub(crate) fn is_about_transactions(entry: &Entry) -> bool {
 }
 
 impl Session {
-    pub(crate) fn multi(&mut self, _: &ShardHandle, _: &[Bytes]) -> Reply {
+    pub(crate) fn multi(&mut self, _: &RespShard, _: &[Bytes]) -> Reply {
         if self.queue.is_some() {
             return Reply::err("MULTI calls can not be nested");
         }
@@ -90,7 +90,7 @@ impl Session {
         Reply::Ok
     }
 
-    pub(crate) fn discard(&mut self, _: &ShardHandle, _: &[Bytes]) -> Reply {
+    pub(crate) fn discard(&mut self, _: &RespShard, _: &[Bytes]) -> Reply {
         if self.queue.take().is_none() {
             return Reply::err("DISCARD without MULTI");
         }
@@ -110,7 +110,7 @@ impl Session {
         }
     }
 
-    pub(crate) fn unwatch(&mut self, _: &ShardHandle, _: &[Bytes]) -> Reply {
+    pub(crate) fn unwatch(&mut self, _: &RespShard, _: &[Bytes]) -> Reply {
         self.watched.clear();
         Reply::Ok
     }
@@ -119,7 +119,7 @@ impl Session {
 /// `WATCH key [key...]`.
 pub(crate) fn watch<'a>(
     session: &'a mut Session,
-    shard: &'a ShardHandle,
+    shard: &'a RespShard,
     args: &'a [Bytes],
 ) -> ReplyFuture<'a> {
     Box::pin(async move {
@@ -152,7 +152,7 @@ pub(crate) fn watch<'a>(
 }
 
 /// `EXEC`.
-pub(crate) fn exec<'a>(session: &'a mut Session, shard: &'a ShardHandle, _: &'a [Bytes]) -> ReplyFuture<'a> {
+pub(crate) fn exec<'a>(session: &'a mut Session, shard: &'a RespShard, _: &'a [Bytes]) -> ReplyFuture<'a> {
     Box::pin(async move {
         let Some(queue) = session.queue.take() else { return Reply::err("EXEC without MULTI") };
         let watched: Vec<_> = std::mem::take(&mut session.watched).into_values().collect();

@@ -2,7 +2,8 @@
 //!
 //! The first copy of a write stands for Redis's master, and the others for its replicas.
 
-use crate::doors::resp::{ShardHandle, word};
+use crate::doors::resp::RespShard;
+use crate::doors::resp::word;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use gramme_commands::numbers::integer;
@@ -36,7 +37,7 @@ enum Counted {
 
 impl AwaitedCopies {
     /// Reads `WAIT numreplicas timeout` or `WAITAOF numlocal numreplicas timeout`.
-    fn parse(shard: &ShardHandle, args: &[Bytes]) -> Result<AwaitedCopies, Reply> {
+    fn parse(shard: &RespShard, args: &[Bytes]) -> Result<AwaitedCopies, Reply> {
         let (counted, copies) = match &*word(&args[0]) {
             "wait" => (Counted::All, integer(&args[1])?.saturating_add(1)),
             _ => parse_waitaof(shard, args)?,
@@ -52,12 +53,12 @@ impl AwaitedCopies {
             end: now.checked_add(Duration::from_millis(timeout_ms)).filter(|_| timeout_ms > 0),
             next: now,
             pause: PAUSE_MIN,
-            _blocked: shard.service.redis.blocked.clone(),
+            _blocked: shard.redis.blocked.clone(),
         })
     }
 
     /// Returns the reply by what is known now.
-    pub(crate) fn reply(&self, shard: &ShardHandle) -> Reply {
+    pub(crate) fn reply(&self, shard: &RespShard) -> Reply {
         let copies = i64::from(self.copies(shard));
         let replicas = Reply::Integer((copies - 1).max(0));
         match self.counted {
@@ -69,7 +70,7 @@ impl AwaitedCopies {
     }
 
     /// Returns the reply if the client need not wait any longer.
-    fn finished(&self, shard: &ShardHandle) -> Option<Reply> {
+    fn finished(&self, shard: &RespShard) -> Option<Reply> {
         let is_over = self.end.is_some_and(|end| Instant::now() >= end);
         (is_over || self.copies(shard) >= self.wanted).then(|| self.reply(shard))
     }
@@ -79,7 +80,7 @@ impl AwaitedCopies {
     }
 
     /// Asks the homes about the writes that lack copies. Returns `None` if the client still waits.
-    pub(crate) async fn again(&mut self, shard: &ShardHandle) -> Option<Reply> {
+    pub(crate) async fn again(&mut self, shard: &RespShard) -> Option<Reply> {
         let is_lacking =
             |receipt: &Receipt| self.count(receipt) < self.wanted.min(shard.node.layout().n() as u8);
         let lacking = shard.receipts.borrow().to_confirm().into_iter().filter(is_lacking).collect::<Vec<_>>();
@@ -92,7 +93,7 @@ impl AwaitedCopies {
         self.finished(shard)
     }
 
-    fn copies(&self, shard: &ShardHandle) -> u8 {
+    fn copies(&self, shard: &RespShard) -> u8 {
         shard.receipts.borrow().fewest(|receipt| self.count(receipt))
     }
 
@@ -106,7 +107,7 @@ impl AwaitedCopies {
 }
 
 /// Returns the reply to WAIT or WAITAOF, or what the client must wait for.
-pub(crate) async fn start(shard: &ShardHandle, args: &[Bytes]) -> Result<Reply, Box<AwaitedCopies>> {
+pub(crate) async fn start(shard: &RespShard, args: &[Bytes]) -> Result<Reply, Box<AwaitedCopies>> {
     let awaited = match AwaitedCopies::parse(shard, args) {
         Ok(awaited) => awaited,
         Err(refusal) => return Ok(refusal),
@@ -119,11 +120,11 @@ pub(crate) async fn start(shard: &ShardHandle, args: &[Bytes]) -> Result<Reply, 
 }
 
 /// WAIT or WAITAOF in a transaction, where they do not block.
-pub(crate) fn without_waiting(shard: &ShardHandle, args: &[Bytes]) -> Reply {
+pub(crate) fn without_waiting(shard: &RespShard, args: &[Bytes]) -> Reply {
     AwaitedCopies::parse(shard, args).map_or_else(|refusal| refusal, |awaited| awaited.reply(shard))
 }
 
-fn parse_waitaof(shard: &ShardHandle, args: &[Bytes]) -> Result<(Counted, i64), Reply> {
+fn parse_waitaof(shard: &RespShard, args: &[Bytes]) -> Result<(Counted, i64), Reply> {
     let local = integer(&args[1])?;
     if !(0..=1).contains(&local) {
         return Err(Reply::err("value is out of range, value must between 0 and 1"));

@@ -1,5 +1,6 @@
 //! Runs the commands that a client has sent, in batches.
 
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{script, wait};
 use crate::doors::resp::dispatch::command::Command;
 use crate::doors::resp::dispatch::waiting;
@@ -8,8 +9,8 @@ use crate::doors::resp::dispatch::{legacy, rounds};
 use crate::doors::resp::session::blocked::Awaited;
 use crate::doors::resp::session::{Dispatched, Session};
 use crate::doors::resp::state::slow_log::{Began, SLOW};
-use crate::doors::resp::{ShardHandle, table};
-use crate::runtime::mailbox::Door;
+use crate::doors::resp::table;
+use crate::net::Door;
 use crate::telemetry::metrics::Op;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::join_all;
@@ -33,7 +34,7 @@ pub(crate) enum Taken {
 /// Answers the commands that have arrived whole. Stops early if many answers wait to be written, and after a stretch of a
 /// long pipeline, so that the client gets the first answers and others have their turn.
 pub(crate) async fn take_commands(
-    shard: &ShardHandle,
+    shard: &RespShard,
     session: &mut Session,
     parser: &mut Parser,
     buf: &mut BytesMut,
@@ -162,7 +163,7 @@ impl Batch {
     }
 
     /// Runs all commands of the batch, and answers them in order.
-    async fn finish(&mut self, shard: &ShardHandle, session: &Session, out: &mut Outgoing) {
+    async fn finish(&mut self, shard: &RespShard, session: &Session, out: &mut Outgoing) {
         let (reads, before) = (std::mem::take(&mut self.reads), out.remaining());
         self.run(shard, session, out).await;
         if let Some(each) = (out.remaining() - before).checked_div(reads) {
@@ -170,7 +171,7 @@ impl Batch {
         }
     }
 
-    async fn run(&mut self, shard: &ShardHandle, session: &Session, out: &mut Outgoing) {
+    async fn run(&mut self, shard: &RespShard, session: &Session, out: &mut Outgoing) {
         let mut commands = self.commands.drain(..);
         match (commands.next(), commands.len()) {
             (None, _) => {}
@@ -206,7 +207,7 @@ impl Batch {
 
 /// Runs neighbours in a pipeline in order, in as few rounds as their replies allow.
 async fn run_in_rounds(
-    shard: &ShardHandle,
+    shard: &RespShard,
     session: &Session,
     out: &mut Outgoing,
     mut left: &[(Command, Began)],
@@ -257,7 +258,7 @@ fn reads_of(command: &Command) -> usize {
 
 /// Writes the answer to a command, and counts the command.
 pub(crate) fn reply(
-    shard: &ShardHandle,
+    shard: &RespShard,
     session: &Session,
     out: &mut Outgoing,
     op: Op,
@@ -270,7 +271,7 @@ pub(crate) fn reply(
     let (service, took) = (&shard.service, began.at.elapsed());
     shard.metrics.request(Door::Resp, op, answer.label(), took);
     if took >= SLOW {
-        service.redis.slow.note(began, took, service.cluster.time_ms(), session.listed.client());
+        shard.redis.slow.note(began, took, service.cluster.time_ms(), session.listed.client());
     }
 }
 

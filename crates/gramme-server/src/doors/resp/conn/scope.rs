@@ -1,6 +1,6 @@
 //! The options that a connection has chosen for its commands.
 
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::keys::{KeyClient, databases};
 use gramme_core::bucket::Level;
 
@@ -31,7 +31,7 @@ impl Scope {
     }
 
     /// Makes the client for one command. `explain` says whether to record the steps that the nodes take.
-    pub(crate) fn client(self, shard: &ShardHandle, explain: bool) -> KeyClient<'_> {
+    pub(crate) fn client(self, shard: &RespShard, explain: bool) -> KeyClient<'_> {
         KeyClient::new(shard, self.r, self.w, explain)
     }
 }

@@ -1,116 +1,23 @@
-//! Limits the memory for answers that clients do not read. A client with too many of them is disconnected. If all
-//! clients together have too many, the one with the most is. A large answer that is still being gathered has its room
-//! among them, and only a few are gathered at a time.
+//! Disconnects clients that do not read their replies or messages.
 
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::session::Session;
 use crate::doors::resp::state::clients::Client;
-use crate::keys::TOGETHER;
-use crate::telemetry::memory::Budget;
+use crate::keys::SlowReader;
 use crate::telemetry::metrics::ShardMetrics;
-use gramme_core::limits::{
-    ARRIVING_SMALL_BYTES, GATHERING_MAX, RESP_COMMAND_BYTES_MAX, SUBSCRIBER_BYTES_MAX, UNREAD_BYTES_MAX,
-    UNREAD_CLIENT_BYTES_MAX, UNREAD_PAUSE_BYTES,
-};
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-pub(crate) struct Unread {
-    /// The clients for which many bytes of answers wait, by id.
-    waiting: Mutex<BTreeMap<i64, (Arc<Client>, usize)>>,
-    turns: Semaphore,
-    /// How many bytes a value of the last command with many had on average.
-    each: AtomicUsize,
-    /// The most bytes that may wait for all clients together.
-    bytes_max: usize,
-    /// The most bytes of one reply that is being gathered.
-    reply_bytes_max: usize,
-}
-
-impl Default for Unread {
-    fn default() -> Unread {
-        Unread {
-            waiting: Mutex::default(),
-            turns: Semaphore::new(GATHERING_MAX),
-            each: AtomicUsize::new(0),
-            bytes_max: UNREAD_BYTES_MAX,
-            reply_bytes_max: RESP_COMMAND_BYTES_MAX,
-        }
-    }
-}
-
-impl Unread {
-    /// Lowers the limits to what a node's memory allows.
-    pub(crate) fn within(budget: &Budget) -> Unread {
-        Unread {
-            bytes_max: budget.unread_bytes(),
-            reply_bytes_max: budget.command_bytes(),
-            ..Unread::default()
-        }
-    }
-
-    /// Returns how many values a command should read at the same time, if it has read `count` of `bytes` bytes.
-    pub(crate) fn together(&self, count: usize, bytes: usize) -> usize {
-        if bytes > 0 && count > 0 {
-            self.each.store(bytes / count, Relaxed);
-        }
-        (UNREAD_PAUSE_BYTES / self.each.load(Relaxed).max(1)).clamp(1, TOGETHER)
-    }
-
-    /// Waits until a command may gather a large answer, and makes room for it. The turn lasts until the caller drops it.
-    pub(crate) async fn turn(&self, metrics: &ShardMetrics) -> Option<SemaphorePermit<'_>> {
-        // Nobody closes the semaphore.
-        let turn = self.turns.acquire().await.ok();
-        let crowded = self.crowded(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some((client, bytes)) = crowded {
-            send_away(metrics, &client, bytes, self.bytes_max);
-        }
-        turn
-    }
-
-    /// Returns how many bytes are kept free for answers that are being gathered.
-    fn reserved(&self) -> usize {
-        (GATHERING_MAX - self.turns.available_permits()) * self.reply_bytes_max
-    }
-
-    /// Notes how many bytes of answers wait for a client. Returns the client that must go for it, with its bytes.
-    fn note(&self, client: &Arc<Client>, bytes: usize) -> Option<(Arc<Client>, usize)> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if bytes <= ARRIVING_SMALL_BYTES || client.is_leaving() {
-            waiting.remove(&client.id);
-            return None;
-        }
-        waiting.insert(client.id, (client.clone(), bytes));
-        self.crowded(&mut waiting)
-    }
-
-    fn crowded(&self, waiting: &mut BTreeMap<i64, (Arc<Client>, usize)>) -> Option<(Arc<Client>, usize)> {
-        let all = waiting.iter().map(|(id, (_, bytes))| (*id, *bytes));
-        let too_many = too_many(all, self.bytes_max.saturating_sub(self.reserved()))?;
-        waiting.remove(&too_many)
-    }
-
-    pub(crate) fn forget(&self, client: &Client) {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&client.id);
-    }
-}
+use gramme_core::limits::{ARRIVING_SMALL_BYTES, SUBSCRIBER_BYTES_MAX, UNREAD_CLIENT_BYTES_MAX};
 
 /// Notes how many bytes of answers wait for the client of a session, and disconnects whom the limits name.
-pub(crate) fn note(shard: &ShardHandle, session: &mut Session, bytes: usize) {
+pub(crate) fn note(shard: &RespShard, session: &mut Session, bytes: usize) {
     if bytes <= ARRIVING_SMALL_BYTES && !session.has_unread {
         return;
     }
     session.has_unread = bytes > ARRIVING_SMALL_BYTES;
-    let unread = &shard.service.redis.unread;
-    if let Some((client, bytes)) = unread.note(session.listed.client(), bytes) {
-        send_away(&shard.metrics, &client, bytes, unread.bytes_max);
-    }
+    shard.keys.unread.note(&shard.metrics, session.listed.client().clone(), bytes);
 }
 
 /// Counts and logs that a subscriber is disconnected because it has not read its messages.
-pub(crate) fn is_behind(shard: &ShardHandle, session: &Session) {
+pub(crate) fn is_behind(shard: &RespShard, session: &Session) {
     shard.metrics.event("messages_unread").inc();
     let client = session.listed.client();
     let state = client.state();
@@ -120,53 +27,23 @@ pub(crate) fn is_behind(shard: &ShardHandle, session: &Session) {
     );
 }
 
-fn send_away(metrics: &ShardMetrics, client: &Client, bytes: usize, all_max: usize) {
-    client.send_away();
-    metrics.event("answers_unread").inc();
-    let state = client.state();
-    tracing::warn!(
-        client = %client.address, name = %String::from_utf8_lossy(&state.name), user = state.user, unread_bytes = bytes,
-        client_max = UNREAD_CLIENT_BYTES_MAX, all_max,
-        "a Redis client did not read its answers and was disconnected: they took more memory than a client, or all clients together, may have"
-    );
-}
-
-/// Returns the client that must go, if there is one: the one with the most bytes.
-fn too_many(waiting: impl Iterator<Item = (i64, usize)> + Clone, all_max: usize) -> Option<i64> {
-    let all: usize = waiting.clone().map(|(_, bytes)| bytes).sum();
-    let (id, most) = waiting.max_by_key(|(_, bytes)| *bytes)?;
-    (most > UNREAD_CLIENT_BYTES_MAX || all > all_max).then_some(id)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_client_with_the_most_unread_answers_goes_when_there_are_too_many() {
-        let goes = |waiting: &[(i64, usize)]| too_many(waiting.iter().copied(), UNREAD_BYTES_MAX);
-        assert_eq!(goes(&[]), None);
-        assert_eq!(goes(&[(1, UNREAD_CLIENT_BYTES_MAX), (2, 1)]), None);
-        assert_eq!(
-            goes(&[(1, 7), (2, UNREAD_CLIENT_BYTES_MAX + 1)]),
-            Some(2),
-            "more than one client may have"
-        );
-        let third = UNREAD_BYTES_MAX / 3;
-        assert_eq!(goes(&[(1, third), (2, third), (3, third)]), None);
-        assert_eq!(goes(&[(1, third), (2, third + 2), (3, third)]), Some(2), "more than all may have");
-        let beside =
-            |reserved| too_many([(1, third), (2, third + 2)].into_iter(), UNREAD_BYTES_MAX - reserved);
-        assert_eq!((beside(0), beside(third)), (None, Some(2)), "another answer is being gathered");
+impl SlowReader for Client {
+    fn id(&self) -> i64 {
+        self.id
     }
 
-    #[test]
-    fn large_values_are_read_a_few_at_a_time_and_small_ones_together() {
-        let unread = Unread::default();
-        assert_eq!(unread.together(0, 0), TOGETHER);
-        assert_eq!(unread.together(10, 10 << 20), UNREAD_PAUSE_BYTES >> 20);
-        assert_eq!(unread.together(0, 0), UNREAD_PAUSE_BYTES >> 20, "the next command begins so");
-        assert_eq!(unread.together(1, 16 << 20), 1);
-        assert_eq!(unread.together(64, 640), TOGETHER);
+    fn is_leaving(&self) -> bool {
+        Client::is_leaving(self)
+    }
+
+    fn disconnect(&self, metrics: &ShardMetrics, bytes: usize, all_max: usize) {
+        self.send_away();
+        metrics.event("answers_unread").inc();
+        let state = self.state();
+        tracing::warn!(
+            client = %self.address, name = %String::from_utf8_lossy(&state.name), user = state.user, unread_bytes = bytes,
+            client_max = UNREAD_CLIENT_BYTES_MAX, all_max,
+            "a Redis client did not read its answers and was disconnected: they took more memory than a client, or all clients together, may have"
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use super::handlers::{Handler, handler};
 use super::{legacy, rounds};
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::publish::Publish;
 use crate::doors::resp::commands::{gramme, script};
 use crate::doors::resp::conn::scope::Scope;
@@ -41,7 +41,7 @@ impl Command {
     pub(crate) fn parse(
         entry: &Entry,
         args: &[Bytes],
-        shard: &ShardHandle,
+        shard: &RespShard,
         scope: Scope,
     ) -> Option<Result<Command, Reply>> {
         let (bucket, mut text) = (scope.bucket(), None);
@@ -136,9 +136,9 @@ impl Command {
         matches!(self.what, What::Publish(_))
     }
 
-    pub(crate) async fn run(&self, shard: &ShardHandle) -> Reply {
+    pub(crate) async fn run(&self, shard: &RespShard) -> Reply {
         let client = self.scope.client(shard, self.explain);
-        let answer = self.answer(&client).await;
+        let answer = self.answer(shard, &client).await;
         if !self.explain {
             return answer;
         }
@@ -149,25 +149,25 @@ impl Command {
     }
 
     /// Runs a command whose client waits for elements. Also returns what is on its way to the client.
-    pub(super) async fn run_waiting(&self, shard: &ShardHandle) -> (Reply, Vec<Delivery>) {
+    pub(super) async fn run_waiting(&self, shard: &RespShard) -> (Reply, Vec<Delivery>) {
         if let Some(command) = self.for_round.clone().filter(|_| shard.has_rounds(self.scope.bucket())) {
             self.count_load(&shard.service);
             return rounds::run_blocking(shard, self.scope, command).await;
         }
         let client = self.scope.client(shard, false).waiting();
-        let What::Keys(command) = &self.what else { return (self.answer(&client).await, Vec::new()) };
+        let What::Keys(command) = &self.what else { return (self.answer(shard, &client).await, Vec::new()) };
         (
-            legacy::run_alone(command, &client, self.scope).await.unwrap_or_else(failed),
+            legacy::run_alone(shard, command, &client, self.scope).await.unwrap_or_else(failed),
             client.take_deliveries(),
         )
     }
 
-    async fn answer(&self, client: &KeyClient<'_>) -> Reply {
+    async fn answer(&self, shard: &RespShard, client: &KeyClient<'_>) -> Reply {
         let done = match (&self.what, &self.for_round) {
-            (What::Keys(command), Some(for_round)) => self.run_alone(command, for_round, client).await,
-            (What::Keys(command), None) => legacy::run_alone(command, client, self.scope).await,
+            (What::Keys(command), Some(for_round)) => self.run_alone(shard, command, for_round, client).await,
+            (What::Keys(command), None) => legacy::run_alone(shard, command, client, self.scope).await,
             (What::Gramme(command), _) => command.run(client).await,
-            (What::Publish(message), _) => Ok(message.run(client.shard).await),
+            (What::Publish(message), _) => Ok(message.run(shard).await),
         };
         done.unwrap_or_else(failed)
     }
@@ -175,17 +175,18 @@ impl Command {
     /// Runs a command by itself. GET and SET take the fast path.
     async fn run_alone(
         &self,
+        shard: &RespShard,
         command: &KeyCommand,
         for_round: &transact::Command,
         client: &KeyClient<'_>,
     ) -> Result<Reply, Box<Failure>> {
-        let (shard, Scope { r, w, .. }) = (client.shard, self.scope);
+        let Scope { r, w, .. } = self.scope;
         let is_past =
             |expiry: &Expiry| matches!(expiry, Expiry::At(at) if *at <= shard.service.cluster.time_ms());
         match (&command.action, command.keys().next()) {
             // The steps that GRAMME.EXPLAIN shows of these are those of a get and a put.
             (Action::Get | Action::Set(..), _) if self.explain => {
-                legacy::run_alone(command, client, self.scope).await
+                legacy::run_alone(shard, command, client, self.scope).await
             }
             // Only a round sends `keymiss`.
             (Action::Get, Some(key))

@@ -1,9 +1,10 @@
 //! The functions of the commands that the door runs itself: those with `Run::Door` in the command table.
 
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{acl, conflicts, flush, gramme, keyspace, publish, script, transaction};
 use crate::doors::resp::conn::scope::Scope;
+use crate::doors::resp::session;
 use crate::doors::resp::session::{Session as Client, cluster, sentinel, server};
-use crate::doors::resp::{ShardHandle, session};
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_commands::table::Entry;
@@ -15,11 +16,11 @@ pub(crate) enum Handler {
     /// that name none.
     Gramme(fn(&[Bytes], &'static str, &Service) -> Result<gramme::Command, Reply>),
     /// Runs on the state of the connection.
-    Session(fn(&mut Client, &ShardHandle, &[Bytes]) -> Reply),
+    Session(fn(&mut Client, &RespShard, &[Bytes]) -> Reply),
     /// Does the same as `Session`, but may have to wait.
-    Connection(for<'a> fn(&'a mut Client, &'a ShardHandle, &'a [Bytes]) -> ReplyFuture<'a>),
+    Connection(for<'a> fn(&'a mut Client, &'a RespShard, &'a [Bytes]) -> ReplyFuture<'a>),
     /// Runs on a whole bucket or on the node.
-    Server(for<'a> fn(&'a ShardHandle, Scope, &'a [Bytes]) -> ReplyFuture<'a>),
+    Server(for<'a> fn(&'a RespShard, Scope, &'a [Bytes]) -> ReplyFuture<'a>),
     /// Sends a message to the subscribers of a channel.
     Publish,
     /// Runs the command that follows as an argument, and answers with its steps too.
@@ -55,14 +56,12 @@ pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
         "hello" => Session(Client::hello),
         "client" => Connection(session::client::client),
         "command" => Session(|_, _, args| session::command::command(args)),
-        "config" => Server(|shard, _, args| Box::pin(session::config::config(&shard.service, args))),
-        "info" => {
-            Connection(|session, shard, args| Box::pin(server::info(Some(session), &shard.service, args)))
-        }
-        "slowlog" => Session(|_, shard, args| shard.service.redis.slow.slowlog(args)),
-        "latency" => Session(|_, shard, args| shard.service.redis.slow.latency(args)),
+        "config" => Server(|shard, _, args| Box::pin(session::config::config(shard, args))),
+        "info" => Connection(|session, shard, args| Box::pin(server::info(Some(session), shard, args))),
+        "slowlog" => Session(|_, shard, args| shard.redis.slow.slowlog(args)),
+        "latency" => Session(|_, shard, args| shard.redis.slow.latency(args)),
         "time" => Session(|_, shard, _| server::time(&shard.service)),
-        "sentinel" => Server(|shard, _, args| Box::pin(sentinel::sentinel(&shard.service, args))),
+        "sentinel" => Server(|shard, _, args| Box::pin(sentinel::sentinel(shard, args))),
         "cluster" => Server(|shard, scope, args| Box::pin(cluster::cluster(shard, scope, args))),
         "readonly" | "readwrite" | "asking" => Session(|_, _, _| Reply::Ok),
         "wait" | "waitaof" => {

@@ -4,6 +4,7 @@
 pub(crate) mod transaction;
 
 use super::command::Command;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::script;
 use crate::doors::resp::conn::scope::Scope;
 use crate::keys::{KeyClient, commit_one, current, needs_numbers};
@@ -26,6 +27,7 @@ pub(crate) fn are_independent(one: &Command, other: &Command) -> bool {
 
 /// Runs a command by itself. A plain GET is one read, and a plain SET one write.
 pub(super) async fn run_alone(
+    shard: &RespShard,
     command: &KeyCommand,
     client: &KeyClient<'_>,
     scope: Scope,
@@ -47,7 +49,7 @@ pub(super) async fn run_alone(
             loop {
                 match commit_one(client, command, &query_replies).await? {
                     Ok(reply) => return Ok(reply),
-                    Err(query) => script::answer_query(client.shard, scope, query, &mut query_replies).await,
+                    Err(query) => script::answer_query(shard, scope, query, &mut query_replies).await,
                 }
             }
         }

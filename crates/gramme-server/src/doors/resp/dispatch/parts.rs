@@ -2,7 +2,7 @@
 //! pause, all other clients of this thread would have to wait.
 
 use super::command::Command;
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::wrong_number;
 use crate::service::of_several;
@@ -18,7 +18,7 @@ pub(crate) fn has_parts(entry: &Entry, args: &[Bytes]) -> bool {
 }
 
 /// Runs a command in parts, up to the first part that fails.
-pub(crate) async fn run(shard: &ShardHandle, scope: Scope, entry: &Entry, args: &[Bytes]) -> Reply {
+pub(crate) async fn run(shard: &RespShard, scope: Scope, entry: &Entry, args: &[Bytes]) -> Reply {
     if entry.name == "mset" && args.len().is_multiple_of(2) {
         return wrong_number(entry.name);
     }

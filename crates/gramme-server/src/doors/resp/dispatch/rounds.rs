@@ -1,6 +1,6 @@
 //! Hands commands over keys to the node, which runs them in rounds (`docs/commands.md`).
 
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::script;
 use crate::doors::resp::conn::scope::Scope;
 use crate::net::emptied;
@@ -29,7 +29,7 @@ pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: 
 }
 
 /// Returns the run of neighbours in a pipeline, with the options of their connection.
-pub(crate) fn pipeline(shard: &ShardHandle, scope: Scope, commands: Vec<Command>) -> Run {
+pub(crate) fn pipeline(shard: &RespShard, scope: Scope, commands: Vec<Command>) -> Run {
     let buffer_bytes_max = shard.service.memory.budget.buffer_bytes(usize::MAX) as u64;
     Run {
         r: scope.r,
@@ -42,7 +42,7 @@ pub(crate) fn pipeline(shard: &ShardHandle, scope: Scope, commands: Vec<Command>
 
 /// Has commands run. Of a pipeline, only the first few may have run: the caller then sends the rest.
 pub(crate) async fn run(
-    shard: &ShardHandle,
+    shard: &RespShard,
     scope: Scope,
     mut run: Run,
     guard: Option<Guard>,
@@ -63,7 +63,7 @@ pub(crate) async fn run(
     }
 }
 
-async fn submit(shard: &ShardHandle, run: Run, guard: Option<Guard>) -> Result<Ran, Box<Failure>> {
+async fn submit(shard: &RespShard, run: Run, guard: Option<Guard>) -> Result<Ran, Box<Failure>> {
     let mut ran = shard.node.submit(run, emptied::last(), guard).await?;
     shard.note_receipts(ran.receipts.drain(..));
     Ok(ran)
@@ -79,7 +79,7 @@ pub(super) fn only_reply(mut replies: Vec<Reply>) -> Result<Reply, Box<Failure>>
 
 /// Runs a command whose client waits for elements. Another node guards what it takes, until the client has it.
 pub(super) async fn run_blocking(
-    shard: &ShardHandle,
+    shard: &RespShard,
     scope: Scope,
     command: Command,
 ) -> (Reply, Vec<Delivery>) {
@@ -103,7 +103,7 @@ pub(super) async fn run_blocking(
 
 /// Returns what a client that watches these keys of its database sees of them.
 pub(crate) async fn watch(
-    shard: &ShardHandle,
+    shard: &RespShard,
     scope: Scope,
     keys: &[Key],
 ) -> Result<Vec<Watched>, Box<Failure>> {

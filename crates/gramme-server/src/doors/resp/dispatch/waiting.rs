@@ -2,9 +2,10 @@
 //! changed, and the client's later commands wait behind it.
 
 use super::command::Command;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::state::slow_log::Began;
-use crate::doors::resp::{ShardHandle, table, word};
+use crate::doors::resp::{table, word};
 use crate::keys::{AwaitedType, Place};
 use crate::peers::Delivery;
 use bytes::Bytes;
@@ -37,7 +38,7 @@ pub(crate) enum Started {
 }
 
 /// Runs a blocking command for the first time.
-pub(crate) async fn start(shard: &ShardHandle, command: Command, args: &[Bytes], began: &Began) -> Started {
+pub(crate) async fn start(shard: &RespShard, command: Command, args: &[Bytes], began: &Began) -> Started {
     let (awaited, key_count) = match &*word(&args[0]) {
         "xread" => (AwaitedType::Stream, usize::MAX),
         "xreadgroup" => (AwaitedType::Group(group_among(args).cloned().unwrap_or_default()), usize::MAX),
@@ -56,13 +57,13 @@ pub(crate) async fn start(shard: &ShardHandle, command: Command, args: &[Bytes],
         },
         _ => command,
     };
-    let redis = &shard.service.redis;
-    redis.arrivals.yield_to_blocked(&keys, &awaited).await;
+    shard.keys.arrivals.yield_to_blocked(&keys, &awaited).await;
     let served = command.run_waiting(shard).await;
     if !is_nothing(&served.0) {
         return Started::Served(served);
     }
-    let (place, _blocked) = (redis.arrivals.join(shard, keys, awaited.clone()), redis.blocked.clone());
+    let (place, _blocked) =
+        (shard.keys.arrivals.join(shard, keys, awaited.clone()), shard.redis.blocked.clone());
     let (args, began) = (args.to_vec(), began.clone());
     Started::Blocked(Box::new(Waiting { command, args, began, end, awaited, place, _blocked }))
 }
@@ -77,7 +78,7 @@ impl Waiting {
     }
 
     /// Runs the command again. Returns `None` if the client still waits.
-    pub(crate) async fn again(&mut self, shard: &ShardHandle) -> Option<Served> {
+    pub(crate) async fn again(&mut self, shard: &RespShard) -> Option<Served> {
         self.began.at = Instant::now();
         let served = self.place.attempt(self.attempt(shard)).await;
         let is_over = self.end.is_some_and(|end| tokio::time::Instant::now() >= end);
@@ -87,7 +88,7 @@ impl Waiting {
 
     /// As in Redis, a key of another type does not end the wait. WRONGTYPE counts only once there is something to take, as
     /// when the destination of BLMOVE is no list.
-    async fn attempt(&self, shard: &ShardHandle) -> Option<Served> {
+    async fn attempt(&self, shard: &RespShard) -> Option<Served> {
         let mut served = self.command.run_waiting(shard).await;
         if matches!(&served.0, Reply::Error(error) if error.starts_with("WRONGTYPE")) {
             if !self.has_key_of_awaited_type(shard).await {
@@ -98,7 +99,7 @@ impl Waiting {
         Some(served).filter(|(reply, _)| !is_nothing(reply))
     }
 
-    async fn has_key_of_awaited_type(&self, shard: &ShardHandle) -> bool {
+    async fn has_key_of_awaited_type(&self, shard: &RespShard) -> bool {
         let count = match self.awaited {
             AwaitedType::List => "LLEN",
             AwaitedType::SortedSet => "ZCARD",
@@ -122,7 +123,7 @@ fn is_nothing(reply: &Reply) -> bool {
 
 /// Returns an XREAD in which each `$` is replaced with the id of its stream's last entry, so that it means the same at each attempt.
 async fn with_last_ids(
-    shard: &ShardHandle,
+    shard: &RespShard,
     scope: Scope,
     args: &[Bytes],
     keys: &[Key],
@@ -147,13 +148,7 @@ fn first_text(replies: &[Reply]) -> Option<Bytes> {
 }
 
 /// Runs a command on a key that the client is permitted to use.
-async fn run(
-    shard: &ShardHandle,
-    scope: Scope,
-    name: &'static str,
-    key: &Key,
-    rest: &[&'static str],
-) -> Reply {
+async fn run(shard: &RespShard, scope: Scope, name: &'static str, key: &Key, rest: &[&'static str]) -> Reply {
     let start = [name.into(), Bytes::copy_from_slice(key.key())];
     let args: Vec<Bytes> = start.into_iter().chain(rest.iter().copied().map(Bytes::from)).collect();
     match parse(shard, scope, &args) {
@@ -162,7 +157,7 @@ async fn run(
     }
 }
 
-fn parse(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> Result<Command, Reply> {
+fn parse(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Result<Command, Reply> {
     let command = table::find(&args[0]).and_then(|entry| Command::parse(entry, args, shard, scope));
     command.expect("the table has these commands over keys")
 }

@@ -1,11 +1,12 @@
 //! A connection whose client is blocked, and CLIENT UNBLOCK, by which another client ends that.
 
 use super::Session;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::wait::AwaitedCopies;
 use crate::doors::resp::conn::pipeline;
 use crate::doors::resp::dispatch::waiting::Waiting;
 use crate::doors::resp::state::slow_log::Began;
-use crate::doors::resp::{ShardHandle, word};
+use crate::doors::resp::word;
 use crate::telemetry::metrics::Op;
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
@@ -35,7 +36,7 @@ impl Awaited {
     }
 
     /// Returns the reply as if the time were over.
-    fn timed_out(&self, shard: &ShardHandle) -> Reply {
+    fn timed_out(&self, shard: &RespShard) -> Reply {
         match self {
             Awaited::Keys(_) => Reply::NoArray,
             Awaited::Copies(command) => command.reply(shard),
@@ -82,7 +83,7 @@ impl Session {
 
     /// Runs the command for which the client waits again. Answers if it has found something, if another client has unblocked it, or if
     /// the client has lost the permission meanwhile.
-    pub(in crate::doors::resp) async fn try_again(&mut self, shard: &ShardHandle, out: &mut Outgoing) {
+    pub(in crate::doors::resp) async fn try_again(&mut self, shard: &RespShard, out: &mut Outgoing) {
         let Some(Blocked { mut awaited, unblocking }) = self.waiting.take() else { return };
         let (request, started) = (unblocking.request().take(), Instant::now());
         let answer = match (request, &mut awaited) {
@@ -115,13 +116,13 @@ impl Session {
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`: answers 1 only if that is what has ended the wait.
-pub(super) async fn unblock(shard: &ShardHandle, id: &Bytes, reason: Option<&Bytes>) -> Result<Reply, Reply> {
+pub(super) async fn unblock(shard: &RespShard, id: &Bytes, reason: Option<&Bytes>) -> Result<Reply, Reply> {
     let with_error = match reason.map(word).as_deref() {
         None | Some("timeout") => false,
         Some("error") => true,
         Some(_) => return Err(Reply::err("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
     };
-    let client = shard.service.redis.clients.find(integer(id)?);
+    let client = shard.redis.clients.find(integer(id)?);
     let Some(unblocking) = client.and_then(|client| client.state().unblocking.upgrade()) else {
         return Ok(Reply::Integer(0));
     };

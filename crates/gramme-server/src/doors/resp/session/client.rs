@@ -2,7 +2,7 @@
 
 use super::blocked::unblock;
 use super::{Session, unknown_subcommand, word, wrong_number};
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::dispatch::handlers::ReplyFuture;
 use crate::doors::resp::state::clients::Client;
 use crate::users::{DEFAULT, Users};
@@ -23,7 +23,7 @@ pub(super) enum Muted {
 /// `CLIENT subcommand [argument...]`.
 pub(in crate::doors::resp) fn client<'a>(
     session: &'a mut Session,
-    shard: &'a ShardHandle,
+    shard: &'a RespShard,
     args: &'a [Bytes],
 ) -> ReplyFuture<'a> {
     Box::pin(async move {
@@ -47,7 +47,7 @@ impl Session {
         matches!(reply, Reply::Push(_) | Reply::Several(_))
     }
 
-    fn client(&mut self, shard: &ShardHandle, args: &[Bytes]) -> Reply {
+    fn client(&mut self, shard: &RespShard, args: &[Bytes]) -> Reply {
         let client = self.listed.client();
         match (&*word(&args[1]), &args[2..]) {
             ("id", []) => Reply::Integer(client.id),
@@ -75,10 +75,10 @@ impl Session {
                 }
                 _ => Reply::err(format_args!("Unrecognized option '{}'", String::from_utf8_lossy(attribute))),
             },
-            ("list", options) => list(&shard.service.redis.clients.all(), options),
+            ("list", options) => list(&shard.redis.clients.all(), options),
             ("kill", [_, ..]) => {
                 let service = &shard.service;
-                self.kill(&service.redis.clients.all(), &service.cluster.users, &args[2..])
+                self.kill(&shard.redis.clients.all(), &service.cluster.users, &args[2..])
             }
             ("reply", [mode]) => {
                 self.muted.set(match (&*word(mode), self.muted.get()) {

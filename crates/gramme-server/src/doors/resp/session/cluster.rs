@@ -3,7 +3,7 @@
 
 use super::sentinel::{others, parts, run_id};
 use super::{unknown_subcommand, word, wrong_number};
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::keyspace;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::slots;
@@ -19,7 +19,7 @@ use std::fmt::Write as _;
 use std::ops::Range;
 
 /// `CLUSTER question [argument]`.
-pub(in crate::doors::resp) async fn cluster(shard: &ShardHandle, scope: Scope, args: &[Bytes]) -> Reply {
+pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let service = &shard.service;
     let question = &*word(&args[1]);
     match (question, &args[2..]) {

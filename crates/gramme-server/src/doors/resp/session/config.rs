@@ -1,6 +1,7 @@
 //! CONFIG GET and CONFIG SET.
 
 use super::{unknown_subcommand, wrong_number};
+use crate::doors::resp::RespShard;
 use crate::doors::resp::word;
 use crate::service::{Service, failure_of};
 use bytes::Bytes;
@@ -27,18 +28,18 @@ impl Default for Encodings {
 }
 
 /// `CONFIG GET pattern...` and `CONFIG SET name value...`.
-pub(in crate::doors::resp) async fn config(service: &Service, args: &[Bytes]) -> Reply {
+pub(in crate::doors::resp) async fn config(shard: &RespShard, args: &[Bytes]) -> Reply {
     let result = match (&*word(&args[1]), &args[2..]) {
         ("get", []) => Err(wrong_number("config|get")),
-        ("get", patterns) => get(service, patterns),
+        ("get", patterns) => get(shard, patterns),
         ("set", [] | [_]) => Err(wrong_number("config|set")),
-        ("set", pairs) => set(service, pairs).await,
+        ("set", pairs) => set(shard, pairs).await,
         _ => Err(unknown_subcommand("CONFIG", &args[1])),
     };
     result.unwrap_or_else(|refusal| refusal)
 }
 
-fn get(service: &Service, patterns: &[Bytes]) -> Result<Reply, Reply> {
+fn get(shard: &RespShard, patterns: &[Bytes]) -> Result<Reply, Reply> {
     // A parsed pattern takes many times the memory of its text.
     if patterns.len() > 1
         && patterns.iter().map(Bytes::len).sum::<usize>().max(patterns.len()) > PATTERN_BYTES_MAX
@@ -50,12 +51,13 @@ fn get(service: &Service, patterns: &[Bytes]) -> Result<Reply, Reply> {
     let read = |pattern: &Bytes| Pattern::read(word(pattern).as_bytes());
     let patterns = patterns.iter().map(read).collect::<Result<Vec<Pattern>, Reply>>()?;
     let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
-    let wanted = parameters(service).into_iter().filter(|(name, _)| is_wanted(name));
+    let wanted = parameters(shard).into_iter().filter(|(name, _)| is_wanted(name));
     Ok(Reply::Map(wanted.map(|(name, value)| (Reply::Text(name.into()), Reply::Text(value))).collect()))
 }
 
 /// Returns the parameters that tools ask for, with the values that describe this node best.
-fn parameters(service: &Service) -> Vec<(&'static str, String)> {
+fn parameters(shard: &RespShard) -> Vec<(&'static str, String)> {
+    let service = &*shard.service;
     let mut all = vec![
         ("save", String::new()),
         ("appendonly", "yes".into()),
@@ -69,14 +71,15 @@ fn parameters(service: &Service) -> Vec<(&'static str, String)> {
         ("slowlog-log-slower-than", (1000 * SLOW_COMMAND_MS).to_string()),
         ("slowlog-max-len", SLOW_COMMANDS_MAX.to_string()),
     ];
-    for ((names, ..), value) in ENCODINGS.iter().zip(&service.redis.encodings.0) {
+    for ((names, ..), value) in ENCODINGS.iter().zip(&shard.redis.encodings.0) {
         all.extend(names.iter().map(|name| (*name, value.load(Relaxed).to_string())));
     }
     all
 }
 
 /// Sets all parameters or none.
-async fn set(service: &Service, pairs: &[Bytes]) -> Result<Reply, Reply> {
+async fn set(shard: &RespShard, pairs: &[Bytes]) -> Result<Reply, Reply> {
+    let service = &*shard.service;
     if !pairs.len().is_multiple_of(2) {
         return Err(Reply::err("syntax error"));
     }
@@ -107,7 +110,7 @@ async fn set(service: &Service, pairs: &[Bytes]) -> Result<Reply, Reply> {
     }
     encodings
         .into_iter()
-        .for_each(|(position, value)| service.redis.encodings.0[position].store(value, Relaxed));
+        .for_each(|(position, value)| shard.redis.encodings.0[position].store(value, Relaxed));
     Ok(Reply::Ok)
 }
 

@@ -4,16 +4,17 @@
 pub(in crate::doors::resp) mod failover;
 
 use super::{Session, unknown_subcommand, word, wrong_number};
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::service::Service;
 use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_wire::resp::Reply;
 
 /// `SENTINEL question [name]`.
-pub(in crate::doors::resp) async fn sentinel(service: &Service, args: &[Bytes]) -> Reply {
+pub(in crate::doors::resp) async fn sentinel(shard: &RespShard, args: &[Bytes]) -> Reply {
+    let service = &*shard.service;
     let question = &*word(&args[1]);
-    let failover = &service.redis.failover;
+    let failover = &shard.redis.failover;
     if let ("master" | "get-master-addr-by-name", [name]) = (question, &args[2..])
         && let Err(refusal) = failover.remember(name)
     {
@@ -46,7 +47,7 @@ pub(in crate::doors::resp) async fn sentinel(service: &Service, args: &[Bytes]) 
 
 impl Session {
     /// `ROLE`.
-    pub(in crate::doors::resp) fn role(&mut self, _: &ShardHandle, _: &[Bytes]) -> Reply {
+    pub(in crate::doors::resp) fn role(&mut self, _: &RespShard, _: &[Bytes]) -> Reply {
         Reply::Array(vec![Reply::Text("master".into()), Reply::Integer(0), Reply::Array(Vec::new())])
     }
 }

@@ -1,10 +1,11 @@
 //! INFO and TIME, with which clients and tools look at a server before they use it.
 
 use super::sentinel::run_id;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::state::stats::{Figures, Line};
 use crate::doors::resp::word;
 use crate::keys::buckets;
-use crate::runtime::mailbox::Door;
+use crate::net::Door;
 use crate::service::Service;
 use crate::telemetry::memory::status_bytes;
 use crate::telemetry::tally::RedisTally;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 /// `INFO [section...]`.
 pub(in crate::doors::resp) async fn info(
     session: Option<&super::Session>,
-    service: &Arc<Service>,
+    shard: &RespShard,
     args: &[Bytes],
 ) -> Reply {
     let wanted: Vec<String> = args[1..].iter().map(word).collect();
@@ -26,9 +27,9 @@ pub(in crate::doors::resp) async fn info(
         wanted.is_empty() || wanted.iter().any(|name| matches!(&**name, "all" | "everything" | "default"));
     let mut text = String::new();
     let is_wanted = |name: &str| all || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(name));
-    let mut sections = sections(service, wanted.is_empty() && session.is_some_and(may_be_old_redis_py)).await;
+    let mut sections = sections(shard, wanted.is_empty() && session.is_some_and(may_be_old_redis_py)).await;
     if is_wanted("Keyspace") {
-        sections.push(("Keyspace", Figures::sizes(service).await));
+        sections.push(("Keyspace", Figures::sizes(shard).await));
     }
     for (name, lines) in sections {
         if is_wanted(name) {
@@ -52,13 +53,14 @@ fn may_be_old_redis_py(session: &super::Session) -> bool {
         || state.library.starts_with(b"redis-py") && state.library_version.starts_with(b"5.0.")
 }
 
-async fn sections(service: &Service, claims_cluster: bool) -> Vec<(&'static str, Vec<Line>)> {
+async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str, Vec<Line>)> {
+    let service = &*shard.service;
     let shards = service.statuses().await;
     let stats = service.store.stats();
     let tally = RedisTally::of(&service.metrics.tallies());
     let uptime = service.started.elapsed().as_secs();
     let port = service.addresses.resp.port();
-    let is_loading = service.redis.waits_for(service).await.is_some();
+    let is_loading = shard.redis.waits_for(service).await.is_some();
     let connected =
         shards.first().map_or(0, |shard| shard.peers.iter().filter(|peer| peer.connected).count());
     vec![
@@ -83,7 +85,7 @@ async fn sections(service: &Service, claims_cluster: bool) -> Vec<(&'static str,
             vec![
                 ("connected_clients", service.clients(Door::Resp).to_string()),
                 ("maxclients", service.places.clients_max().to_string()),
-                ("blocked_clients", (Arc::strong_count(&service.redis.blocked) - 1).to_string()),
+                ("blocked_clients", (Arc::strong_count(&shard.redis.blocked) - 1).to_string()),
             ],
         ),
         ("Memory", memory_lines(service)),
@@ -98,9 +100,9 @@ async fn sections(service: &Service, claims_cluster: bool) -> Vec<(&'static str,
         (
             "Stats",
             vec![
-                ("total_connections_received", service.redis.clients.ever().to_string()),
+                ("total_connections_received", shard.redis.clients.ever().to_string()),
                 ("total_commands_processed", tally.commands.to_string()),
-                ("instantaneous_ops_per_sec", service.redis.figures.per_second().to_string()),
+                ("instantaneous_ops_per_sec", shard.redis.figures.per_second().to_string()),
                 ("keyspace_hits", tally.hits.to_string()),
                 ("keyspace_misses", tally.misses.to_string()),
                 ("evicted_keys", "0".into()),

@@ -1,7 +1,7 @@
 //! SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE and their ends: what a connection listens to.
 
 use super::Session;
-use crate::doors::resp::ShardHandle;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::permissions;
 use crate::doors::resp::word;
 use crate::peers::channels::Subscriber;
@@ -79,7 +79,7 @@ impl Drop for Subscriptions {
 
 impl Session {
     /// `SUBSCRIBE channel...`, `PSUBSCRIBE pattern...` and `SSUBSCRIBE channel...`.
-    pub(in crate::doors::resp) fn subscribe(&mut self, _: &ShardHandle, args: &[Bytes]) -> Reply {
+    pub(in crate::doors::resp) fn subscribe(&mut self, _: &RespShard, args: &[Bytes]) -> Reply {
         let kind = word(&args[0]);
         let subject = subject_of(&kind);
         let confirm = |name: &Bytes| match self.subscriptions.add(subject, name) {
@@ -94,7 +94,7 @@ impl Session {
 
     /// `UNSUBSCRIBE [channel...]`, `PUNSUBSCRIBE [pattern...]` and `SUNSUBSCRIBE [channel...]`. Without names, each ends
     /// all of its own kind.
-    pub(in crate::doors::resp) fn unsubscribe(&mut self, _: &ShardHandle, args: &[Bytes]) -> Reply {
+    pub(in crate::doors::resp) fn unsubscribe(&mut self, _: &RespShard, args: &[Bytes]) -> Reply {
         let kind = word(&args[0]);
         let subject = subject_of(&kind);
         let given = match args.len() {

@@ -1,7 +1,8 @@
 //! The clients of the Redis door, as CLIENT LIST shows them. CLIENT KILL can disconnect each of them.
 
+use super::RespShard;
 use crate::doors::resp::session::blocked::Unblocking;
-use crate::service::Service;
+use crate::keys;
 use crate::users::DEFAULT;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -120,14 +121,15 @@ impl fmt::Display for Client {
 
 /// A client's place in the list, until its connection ends.
 pub(crate) struct Listed {
-    service: Arc<Service>,
+    redis: Arc<super::Shared>,
+    keys: Arc<keys::Shared>,
     client: Arc<Client>,
 }
 
 impl Listed {
     /// Adds a client that has just connected to the list.
-    pub(crate) fn new(service: &Arc<Service>, address: SocketAddr, door: SocketAddr) -> Listed {
-        let clients = &service.redis.clients;
+    pub(crate) fn new(shard: &RespShard, address: SocketAddr, door: SocketAddr) -> Listed {
+        let clients = &shard.redis.clients;
         let now = Instant::now();
         let state = State {
             name: Bytes::new(),
@@ -147,7 +149,7 @@ impl Listed {
         let (state, leave, is_leaving) = (Mutex::new(state), Notify::new(), AtomicBool::new(false));
         let client = Arc::new(Client { id, address, door, since: now, state, leave, is_leaving });
         clients.lock().insert(id, client.clone());
-        Listed { service: service.clone(), client }
+        Listed { redis: shard.redis.clone(), keys: shard.keys.clone(), client }
     }
 
     pub(crate) fn client(&self) -> &Arc<Client> {
@@ -157,8 +159,8 @@ impl Listed {
 
 impl Drop for Listed {
     fn drop(&mut self) {
-        self.service.redis.unread.forget(&self.client);
-        self.service.redis.clients.lock().remove(&self.client.id);
+        self.keys.unread.forget(&*self.client);
+        self.redis.clients.lock().remove(&self.client.id);
     }
 }
 

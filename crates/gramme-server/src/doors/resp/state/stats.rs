@@ -1,5 +1,6 @@
 //! The figures that INFO tells in the words of Redis, for dashboards that were made for it.
 
+use super::RespShard;
 use crate::doors::resp::commands::keyspace;
 use crate::doors::resp::conn::scope::Scope;
 use crate::keys::databases;
@@ -8,7 +9,7 @@ use crate::telemetry::tally::RedisTally;
 use gramme_core::limits::{DATABASES, REQUEST_MS};
 use gramme_wire::Failure;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
@@ -42,14 +43,14 @@ impl Figures {
 
     /// Returns the sizes of all databases that have keys. Some clients ask for INFO whenever they connect, so the node
     /// spends at most a fiftieth of its time on counting. If that takes long, returns what it knew before.
-    pub(crate) async fn sizes(service: &Arc<Service>) -> Vec<Line> {
+    pub(crate) async fn sizes(shard: &RespShard) -> Vec<Line> {
         let counting = spawn_local({
-            let service = service.clone();
-            async move { service.redis.figures.count_again(&service).await }
+            let shard = shard.clone();
+            async move { shard.redis.figures.count_again(&shard.service).await }
         });
         // Ignores that the time may be over: the node goes on counting, for the next who ask.
         let _ = timeout(Duration::from_millis(REQUEST_MS), counting).await;
-        service.redis.figures.sizes_known().clone()
+        shard.redis.figures.sizes_known().clone()
     }
 
     async fn count_again(&self, service: &Service) {

@@ -30,6 +30,7 @@ pub(in crate::doors::http) async fn of_node(
 /// Answers `GET /v1/cluster/overview/latency`. Members that do not tell are left out.
 pub(in crate::doors::http) async fn of_all(
     State(service): State<Arc<Service>>,
+    State(cached): State<Arc<super::Overview>>,
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
@@ -38,7 +39,7 @@ pub(in crate::doors::http) async fn of_all(
         let told = join_all(members.iter().map(|member| of_member(&service, member))).await;
         json!({ "nodes": told.into_iter().flatten().collect::<Vec<_>>() })
     };
-    Ok(service.overview.latency.or(gather).await)
+    Ok(cached.latency.or(gather).await)
 }
 
 fn own(service: &Service) -> Value {

@@ -1,9 +1,10 @@
 //! Answers the commands of a script that ask other nodes, such as SCAN and PUBSUB. The script then runs again with the answers.
 
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{keyspace, publish};
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::session::{cluster, command, help, server};
-use crate::doors::resp::{ShardHandle, word};
+use crate::doors::resp::word;
 use crate::keys::databases::{self, Closed};
 use bytes::Bytes;
 use gramme_commands::numbers::integer;
@@ -15,7 +16,7 @@ use gramme_wire::resp::Reply;
 
 /// Adds the answer to an encoded query to those that the script has.
 pub(in crate::doors::resp) async fn answer(
-    shard: &ShardHandle,
+    shard: &RespShard,
     scope: Scope,
     encoded: Bytes,
     answers: &mut Vec<(Bytes, Reply)>,
@@ -51,7 +52,7 @@ fn with_large_pages(words: &[Bytes]) -> Vec<Bytes> {
 }
 
 /// `database` is the one that the script has selected.
-async fn run(shard: &ShardHandle, scope: Scope, database: usize, words: &[Bytes]) -> Reply {
+async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) -> Reply {
     let name = word(&words[0]);
     if database != scope.database || name == "flushall" {
         if !scope.may_use_all_databases {
@@ -76,14 +77,14 @@ async fn run(shard: &ShardHandle, scope: Scope, database: usize, words: &[Bytes]
             Reply::Unsupported("the user needs the permission to read all channels".into())
         }
         ("slowlog", _) if !scope.is_admin => Reply::Unsupported("the user needs the permission admin".into()),
-        ("slowlog", Some(_)) => shard.service.redis.slow.slowlog(words),
+        ("slowlog", Some(_)) => shard.redis.slow.slowlog(words),
         ("select", _) => open_database(shard, scope).await,
         ("flushall", _) => open_databases(shard).await.unwrap_or_else(Reply::Failed),
         ("keys", Some(_)) => keyspace::keys(shard, scope, words).await,
         ("scan", Some(_)) => keyspace::scan(shard, scope, words).await,
         ("dbsize", _) => keyspace::dbsize(shard, scope).await,
         ("randomkey", _) => keyspace::randomkey(shard, scope).await,
-        ("info", _) => server::info(None, &shard.service, words).await,
+        ("info", _) => server::info(None, shard, words).await,
         ("pubsub", Some(_)) => publish::pubsub(shard, words).await,
         ("cluster", Some(_)) => cluster::cluster(shard, scope, words).await,
         ("command", _) => command::command(words),
@@ -92,9 +93,9 @@ async fn run(shard: &ShardHandle, scope: Scope, database: usize, words: &[Bytes]
 }
 
 /// Replies with the TTL that the database gives to new keys.
-async fn open_database(shard: &ShardHandle, scope: Scope) -> Reply {
+async fn open_database(shard: &RespShard, scope: Scope) -> Reply {
     let opened = async {
-        databases::open(&shard.service, scope.database).await?;
+        databases::open(shard, scope.database).await?;
         shard.service.settings_of(scope.bucket()).await.map_err(Closed::Failed)
     };
     match opened.await {
@@ -107,7 +108,7 @@ async fn open_database(shard: &ShardHandle, scope: Scope) -> Reply {
 }
 
 /// Replies with a flag for each database: whether clients have used it.
-async fn open_databases(shard: &ShardHandle) -> Result<Reply, Box<Failure>> {
+async fn open_databases(shard: &RespShard) -> Result<Reply, Box<Failure>> {
     let mut are_open = Vec::with_capacity(DATABASES);
     for number in 0..DATABASES {
         are_open.push(Reply::Boolean(databases::is_open(&shard.service, number).await?));

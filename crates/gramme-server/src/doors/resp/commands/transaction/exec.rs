@@ -2,10 +2,11 @@
 //! connection follow once that has committed. Only a command that no round can hold, such as KEYS or FLUSHDB, divides the transaction.
 
 use super::RESERVED_BYTES;
+use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::dispatch::rounds;
 use crate::doors::resp::session::{Dispatched, Session};
-use crate::keys::{ShardHandle, Turn};
+use crate::keys::Turn;
 use bytes::Bytes;
 use gramme_commands::table::{self, Entry};
 use gramme_commands::{Budget, Exceeded};
@@ -17,7 +18,7 @@ use gramme_wire::transact::{Command, Run, Watched};
 /// Returns the reply of each command. The error is the reply to an EXEC that has failed as a whole.
 pub(super) async fn run(
     session: &mut Session,
-    shard: &ShardHandle,
+    shard: &RespShard,
     commands: Vec<Vec<Bytes>>,
     watched: Vec<Watched>,
 ) -> Result<Vec<Reply>, Reply> {
@@ -35,7 +36,7 @@ pub(super) async fn run(
 
 struct Exec<'e> {
     session: &'e mut Session,
-    shard: &'e ShardHandle,
+    shard: &'e RespShard,
     /// The keys that each run must find unchanged, until the transaction has had an effect.
     watched: Vec<Watched>,
     pending: Vec<Pending<'e>>,

@@ -1,9 +1,10 @@
 //! WATCH and EXEC without locks.
 
+use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::transaction::RESERVED_BYTES;
 use crate::doors::resp::dispatch::command::{Command, failed};
 use crate::doors::resp::session::{Dispatched, Session};
-use crate::keys::{Committed, Found, KeyClient, Refusal, ShardHandle, TOGETHER, Turn, commit, current};
+use crate::keys::{Committed, Found, KeyClient, Refusal, TOGETHER, Turn, commit, current};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gramme_commands::table::{self, Entry};
@@ -40,7 +41,7 @@ async fn look(client: &KeyClient<'_>, keys: &[Key]) -> Result<Found, Box<Failure
 /// Runs the commands of a transaction. The error is the reply to an EXEC that has changed nothing.
 pub(in crate::doors::resp) async fn exec(
     session: &mut Session,
-    shard: &ShardHandle,
+    shard: &RespShard,
     commands: Vec<Vec<Bytes>>,
     watched: Vec<Watched>,
 ) -> Result<Vec<Reply>, Reply> {
@@ -59,7 +60,7 @@ pub(in crate::doors::resp) async fn exec(
 }
 
 struct Run<'c> {
-    shard: &'c ShardHandle,
+    shard: &'c RespShard,
     /// What the watched keys hold. Once the transaction may have changed a key, it is an ordinary one.
     found: Found,
     /// Commands over keys that will run together.

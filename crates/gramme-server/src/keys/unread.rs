@@ -1,0 +1,150 @@
+//! Limits the memory for answers that clients do not read. A client with too many of them is disconnected. If all
+//! clients together have too many, the one with the most is. A large answer that is still being gathered has its room
+//! among them, and only a few are gathered at a time.
+
+use super::TOGETHER;
+use crate::telemetry::memory::Budget;
+use crate::telemetry::metrics::ShardMetrics;
+use gramme_core::limits::{
+    ARRIVING_SMALL_BYTES, GATHERING_MAX, RESP_COMMAND_BYTES_MAX, UNREAD_BYTES_MAX, UNREAD_CLIENT_BYTES_MAX,
+    UNREAD_PAUSE_BYTES,
+};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// A client that may leave its replies unread.
+pub(crate) trait SlowReader: Send + Sync {
+    fn id(&self) -> i64;
+    fn is_leaving(&self) -> bool;
+    /// Disconnects the client, which has `bytes` unread while all clients together may have `all_max`.
+    fn disconnect(&self, metrics: &ShardMetrics, bytes: usize, all_max: usize);
+}
+
+pub(crate) struct Unread {
+    /// The clients for which many bytes of answers wait, by id.
+    waiting: Mutex<BTreeMap<i64, (Arc<dyn SlowReader>, usize)>>,
+    turns: Semaphore,
+    /// How many bytes a value of the last command with many had on average.
+    each: AtomicUsize,
+    /// The most bytes that may wait for all clients together.
+    bytes_max: usize,
+    /// The most bytes of one reply that is being gathered.
+    reply_bytes_max: usize,
+}
+
+impl Default for Unread {
+    fn default() -> Unread {
+        Unread {
+            waiting: Mutex::default(),
+            turns: Semaphore::new(GATHERING_MAX),
+            each: AtomicUsize::new(0),
+            bytes_max: UNREAD_BYTES_MAX,
+            reply_bytes_max: RESP_COMMAND_BYTES_MAX,
+        }
+    }
+}
+
+impl Unread {
+    /// Lowers the limits to what a node's memory allows.
+    pub(crate) fn within(budget: &Budget) -> Unread {
+        Unread {
+            bytes_max: budget.unread_bytes(),
+            reply_bytes_max: budget.command_bytes(),
+            ..Unread::default()
+        }
+    }
+
+    /// Returns how many values a command should read at the same time, if it has read `count` of `bytes` bytes.
+    pub(crate) fn together(&self, count: usize, bytes: usize) -> usize {
+        if bytes > 0 && count > 0 {
+            self.each.store(bytes / count, Relaxed);
+        }
+        (UNREAD_PAUSE_BYTES / self.each.load(Relaxed).max(1)).clamp(1, TOGETHER)
+    }
+
+    /// Waits until a command may gather a large answer, and makes room for it. The turn lasts until the caller drops it.
+    pub(crate) async fn turn(&self, metrics: &ShardMetrics) -> Option<SemaphorePermit<'_>> {
+        // Nobody closes the semaphore.
+        let turn = self.turns.acquire().await.ok();
+        let crowded = self.crowded(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some((client, bytes)) = crowded {
+            client.disconnect(metrics, bytes, self.bytes_max);
+        }
+        turn
+    }
+
+    /// Returns how many bytes are kept free for answers that are being gathered.
+    fn reserved(&self) -> usize {
+        (GATHERING_MAX - self.turns.available_permits()) * self.reply_bytes_max
+    }
+
+    /// Notes how many bytes of answers wait for a client. Disconnects a client if that exceeds a limit.
+    pub(crate) fn note(&self, metrics: &ShardMetrics, client: Arc<dyn SlowReader>, bytes: usize) {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        if bytes <= ARRIVING_SMALL_BYTES || client.is_leaving() {
+            waiting.remove(&client.id());
+            return;
+        }
+        waiting.insert(client.id(), (client, bytes));
+        let crowded = self.crowded(&mut waiting);
+        drop(waiting);
+        if let Some((client, bytes)) = crowded {
+            client.disconnect(metrics, bytes, self.bytes_max);
+        }
+    }
+
+    fn crowded(
+        &self,
+        waiting: &mut BTreeMap<i64, (Arc<dyn SlowReader>, usize)>,
+    ) -> Option<(Arc<dyn SlowReader>, usize)> {
+        let all = waiting.iter().map(|(id, (_, bytes))| (*id, *bytes));
+        let too_many = too_many(all, self.bytes_max.saturating_sub(self.reserved()))?;
+        waiting.remove(&too_many)
+    }
+
+    pub(crate) fn forget(&self, client: &dyn SlowReader) {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&client.id());
+    }
+}
+
+/// Returns the client that must go, if there is one: the one with the most bytes.
+fn too_many(waiting: impl Iterator<Item = (i64, usize)> + Clone, all_max: usize) -> Option<i64> {
+    let all: usize = waiting.clone().map(|(_, bytes)| bytes).sum();
+    let (id, most) = waiting.max_by_key(|(_, bytes)| *bytes)?;
+    (most > UNREAD_CLIENT_BYTES_MAX || all > all_max).then_some(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_client_with_the_most_unread_answers_goes_when_there_are_too_many() {
+        let goes = |waiting: &[(i64, usize)]| too_many(waiting.iter().copied(), UNREAD_BYTES_MAX);
+        assert_eq!(goes(&[]), None);
+        assert_eq!(goes(&[(1, UNREAD_CLIENT_BYTES_MAX), (2, 1)]), None);
+        assert_eq!(
+            goes(&[(1, 7), (2, UNREAD_CLIENT_BYTES_MAX + 1)]),
+            Some(2),
+            "more than one client may have"
+        );
+        let third = UNREAD_BYTES_MAX / 3;
+        assert_eq!(goes(&[(1, third), (2, third), (3, third)]), None);
+        assert_eq!(goes(&[(1, third), (2, third + 2), (3, third)]), Some(2), "more than all may have");
+        let beside =
+            |reserved| too_many([(1, third), (2, third + 2)].into_iter(), UNREAD_BYTES_MAX - reserved);
+        assert_eq!((beside(0), beside(third)), (None, Some(2)), "another answer is being gathered");
+    }
+
+    #[test]
+    fn large_values_are_read_a_few_at_a_time_and_small_ones_together() {
+        let unread = Unread::default();
+        assert_eq!(unread.together(0, 0), TOGETHER);
+        assert_eq!(unread.together(10, 10 << 20), UNREAD_PAUSE_BYTES >> 20);
+        assert_eq!(unread.together(0, 0), UNREAD_PAUSE_BYTES >> 20, "the next command begins so");
+        assert_eq!(unread.together(1, 16 << 20), 1);
+        assert_eq!(unread.together(64, 640), TOGETHER);
+    }
+}

@@ -1,0 +1,23 @@
+//! Updates the metrics of the node as a whole, once a second.
+
+use super::{Service, readiness};
+use crate::telemetry::metrics::Sample;
+use crate::telemetry::tally::latency_json;
+use std::time::{Duration, Instant};
+
+pub(crate) async fn run_loop(service: &Service) {
+    loop {
+        service.metrics.past.look(Instant::now(), || latency_json(&service.metrics.tallies()));
+        let readiness = readiness::look(service).await;
+        if readiness.has_quorum {
+            service.cluster.presence.has_quorum();
+        }
+        service.metrics.standing.update(Sample {
+            disk: service.host.disk().await,
+            memory: Some(service.memory.read()),
+            certificates: service.host.certificates(),
+            cluster: Some((readiness.is_ready(), readiness.members, readiness.reachable)),
+        });
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
