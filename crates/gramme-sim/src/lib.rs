@@ -2,12 +2,15 @@
 //! clients. Its checkers read only the histories of clients and the contents of disks. `docs/simulator.md` explains
 //! how to use it.
 //!
-//! Reading order: [`world::rng`] and [`world::log`]; [`world::executor`], [`world::timer`] and [`world::clock`]; [`world::net`] and [`world::disk`], which only decide;
-//! [`world`], which has the main loop; [`mod@env`] and [`world::engine`], through which a node sees the world; [`workload::options`],
-//! [`workload::nemesis`] and [`workload`], which draw a run; [`harness::cluster`], [`workload::client`], [`workload::counter`], [`workload::fields`], [`workload::queue`], [`workload::redis`] and
-//! [`workload::watcher`], which act; [`check::history`], [`check::evidence`]
-//! and [`check`], which judge, also for real processes; [`harness::run`] and [`harness::course`], which carry out one run. [`model`]
-//! tests the versioning rules alone; [`studies::placement`] and [`studies::balance`] repeat Figures 8 and 6 of the paper, and [`studies::cost`] serves a profiler.
+//! | module | contents |
+//! |---|---|
+//! | [`world`] | the executor, time, network and disks, and the `Env` through which a node sees them |
+//! | [`workload`] | clients, administrators and faults, and the options that a seed selects |
+//! | [`harness`] | one run, batches of runs, shrinking and replay |
+//! | [`check`] | the invariants, and the evidence that they are checked against |
+//! | [`scenarios`] | scripted runs |
+//! | [`model`] | a random walk over the versioning rules alone |
+//! | [`studies`] | measurements of placement, balance and cost |
 //!
 //! One seed gives one run, which is the same on every machine and in every process, at one commit. Sockets, file
 //! systems and data races are not simulated; only tests with real processes show those.

@@ -12,7 +12,8 @@ pub(crate) fn assert_none_points_upward(layers: &[&str]) {
     for file in sources(&src) {
         let path = file.strip_prefix(&src).expect("it was found there");
         let module = path.iter().next().and_then(|first| first.to_str()).expect("a file has a name");
-        if module == "lib.rs" {
+        // A test may start a whole server.
+        if module == "lib.rs" || path.ends_with("tests.rs") {
             continue;
         }
         let own = height(module.trim_end_matches(".rs"));
