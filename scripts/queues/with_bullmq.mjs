@@ -13,6 +13,8 @@ const nodes = NODES.split(',');
 const [SENDERS, CONCURRENCY] = JOBS < 300 ? [3, 4] : [6, 50];
 const BATCH = 10;
 const DELAY_MS = 200;
+// BullMQ counts an error reply to its own bookkeeping as a failed attempt of the job, so jobs that meet faults need several.
+const RETRY = EXACTLY_ONCE ? {} : { attempts: 10 };
 
 /**
  * @typedef {{jobs: any, limited: any, flows: any}} Clients
@@ -30,7 +32,8 @@ class Sender {
   /** @returns {Clients} */
   connect() {
     const options = { connection: { url: `redis://${nodes[this.node % nodes.length]}`, retryStrategy: () => null } };
-    const clients = { jobs: new Queue('jobs', options), limited: new Queue('limited', options), flows: new FlowProducer(options) };
+    const [jobs, limited] = ['jobs', 'limited'].map((name) => new Queue(name, { ...options, defaultJobOptions: RETRY }));
+    const clients = { jobs, limited, flows: new FlowProducer(options) };
     for (const client of Object.values(clients)) client.on('error', () => {}); // the request fails too
     return clients;
   }
@@ -86,18 +89,18 @@ function plainBatch(first) {
 function mixedBatch(first) {
   if (first + BATCH > JOBS) return plainBatch(first);
   const children = [
-    { name: 'plain', queueName: 'jobs', data: { number: first + 7 } },
-    { name: 'plain', queueName: 'limited', data: { number: first + 8 } },
+    { name: 'plain', queueName: 'jobs', data: { number: first + 7 }, opts: RETRY },
+    { name: 'plain', queueName: 'limited', data: { number: first + 8 }, opts: RETRY },
   ];
   return [
     ({ jobs }) => jobs.add('plain', { number: first }),
     ({ jobs }) => jobs.add('plain', { number: first + 1 }),
     ({ jobs }) => jobs.add('delayed', { number: first + 2 }, { delay: DELAY_MS }),
-    ({ jobs }) => jobs.add('flaky', { number: first + 3 }, { attempts: 3, backoff: first % 20 ? 0 : 100 }),
+    ({ jobs }) => jobs.add('flaky', { number: first + 3 }, { attempts: 3, ...RETRY, backoff: first % 20 ? 0 : 100 }),
     ({ jobs }) => jobs.add('plain', { number: first + 4 }, { priority: 1 }),
     ({ jobs }) => jobs.add('plain', { number: first + 5 }, { priority: 2 + (first % 7) }),
     ({ limited }) => limited.add('plain', { number: first + 6 }),
-    ({ flows }) => flows.add({ name: 'parent', queueName: 'jobs', data: { number: first + 9 }, children }),
+    ({ flows }) => flows.add({ name: 'parent', queueName: 'jobs', data: { number: first + 9 }, opts: RETRY, children }),
   ];
 }
 
@@ -126,7 +129,27 @@ async function send(batch, paced) {
   }
   while (await sender.count('waiting', 'prioritized', 'delayed', 'active')) await sleep(100);
   const [completed, others] = [await sender.count('completed'), await sender.count('failed', 'waiting-children')];
+  if (others) await sender.request([printUnfinished]);
   if (EXACTLY_ONCE && (completed !== JOBS || others)) throw new Error(`${completed} jobs are completed, and ${others} failed or wait`);
+}
+
+/**
+ * Prints each job that has failed or still waits for a child, with the state of its children.
+ * @param {Clients} clients
+ */
+async function printUnfinished(clients) {
+  for (const queue of [clients.jobs, clients.limited]) {
+    for (const job of await queue.getJobs(['failed', 'waiting-children'])) {
+      const { processed, unprocessed } = await job.getDependencies();
+      const state = await job.getState();
+      console.error(`job ${job.data.number} is ${state} (${job.failedReason}), children done: ${JSON.stringify(processed)}`);
+      for (const key of unprocessed) {
+        const [, name, id] = key.split(':');
+        const child = await clients[/** @type {'jobs' | 'limited'} */ (name)].getJob(id);
+        console.error(`  its child ${key} is ${await child?.getState()}: ${JSON.stringify(child)}`);
+      }
+    }
+  }
 }
 
 /**
