@@ -99,7 +99,7 @@ fn run(script: &Script, rules: &Rules, draft: &mut Draft<'_>) -> Reply {
     let mut call = |request: Request<'_>| {
         let reply = match request {
             Request::Run(words) => calls.call(draft, words)?,
-            Request::IsAllowed(words) => calls.is_allowed(draft, words),
+            Request::IsAllowed(words) => calls.is_allowed(draft, words)?,
         };
         if draft.pending_bytes() > pending_max { Err(Abort::Memory) } else { Ok(reply) }
     };

@@ -108,20 +108,24 @@ impl<'r> Calls<'r> {
     }
 
     /// Answers `redis.acl_check_cmd`: whether the permissions of this run allow a command.
-    pub(super) fn is_allowed(&self, draft: &Draft<'_>, words: &[Bytes]) -> Reply {
+    pub(super) fn is_allowed(&self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
         let Some(entry) = table::find(&words[0]) else {
-            return Reply::err("Invalid command passed to redis.acl_check_cmd()");
+            return Ok(Reply::err("Invalid command passed to redis.acl_check_cmd()"));
         };
         let is_declared = |name: &Bytes| {
             let key = Key::new(self.bucket, name).ok();
             self.rules.declared_only.as_ref().is_none_or(|declared| declared.contains(&key))
         };
-        Reply::Boolean(match entry.name {
+        Ok(Reply::Boolean(match entry.name {
             "publish" | "spublish" => draft.may_publish,
             _ if self.rules.reads_only && entry.writes() => false,
+            // Only the door knows these permissions.
+            "select" | "flushall" | "slowlog" | "pubsub" => {
+                return self.ask(draft, "acl", &[entry.name.into()]);
+            }
             "keys" | "scan" | "dbsize" | "randomkey" | "flushdb" => self.rules.declared_only.is_none(),
             _ => !entry.takes(words.len()) || entry.keys_among(words).all(is_declared),
-        })
+        }))
     }
 
     fn run(&self, draft: &mut Draft<'_>, name: &str, command: &KeyCommand) -> Result<Reply, Abort> {

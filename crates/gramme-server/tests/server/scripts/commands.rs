@@ -12,7 +12,6 @@ fn eval(redis: &mut Redis, script: &str) -> String {
 #[test]
 fn a_script_reaches_the_subscribers_of_other_nodes() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let [mut redis, mut plain, mut sharded] = [0, 1, 2].map(|node| Redis::connect(cluster.resp(node)));
     plain.ask("SUBSCRIBE news");
     sharded.ask("SSUBSCRIBE news");
@@ -37,7 +36,6 @@ fn a_script_reaches_the_subscribers_of_other_nodes() {
 #[test]
 fn a_script_that_lists_keys_sees_its_own_changes() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis = Redis::connect(cluster.resp(1));
     let only_new = "local before = redis.call('randomkey') redis.call('set', 'new', 1) \
         return {before, redis.call('randomkey'), redis.call('dbsize'), redis.call('del', 'new'), redis.call('dbsize')}";
@@ -92,11 +90,16 @@ fn commands_without_keys_need_their_permissions() {
     let shop = add(&cluster, &admin, "shop", &["read:default/shop:", "write:default/shop:"]);
     let mut redis = Redis::connect(cluster.resp(0));
     until(|| redis.ask(&format!("AUTH whole {whole}")) == "+OK").expect("the node knows the user");
+    let mut as_admin = Redis::connect(cluster.resp(0));
+    assert_eq!(as_admin.ask(&format!("AUTH ada {admin}")), "+OK");
     for call in
         ["'pubsub', 'channels'", "'publish', 'news', 1", "'select', 1", "'flushall'", "'slowlog', 'len'"]
     {
         let refused = eval(&mut redis, &format!("redis.call('del', 'k') redis.pcall({call})"));
         assert!(refused.contains("changed nothing") && refused.contains("permission"), "{call}: {refused}");
+        let check = format!("return redis.acl_check_cmd({call})");
+        assert_eq!(eval(&mut redis, &check), "(nil)", "{call}");
+        assert_eq!(eval(&mut as_admin, &check), ":1", "{call}");
     }
     assert_eq!(redis.ask("GET k"), "zero");
     until(|| redis.ask(&format!("AUTH shop {shop}")) == "+OK").expect("the node knows the user");

@@ -73,6 +73,9 @@ async fn run(shard: &RespShard, scope: Scope, database: usize, words: &[Bytes]) 
         return help;
     }
     match (&*name, subcommand.as_deref()) {
+        ("acl", Some("select" | "flushall")) => Reply::Boolean(scope.may_use_all_databases),
+        ("acl", Some("slowlog")) => Reply::Boolean(scope.is_admin),
+        ("acl", Some("pubsub")) => Reply::Boolean(scope.may_list_channels),
         ("pubsub", _) if !scope.may_list_channels => {
             Reply::Unsupported("the user needs the permission to read all channels".into())
         }
