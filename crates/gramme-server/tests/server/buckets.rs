@@ -7,7 +7,6 @@ use serde_json::Value;
 #[test]
 fn buckets_are_listed_at_every_door_and_removed_with_all_they_have() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let names = |node: usize| {
         let over_http = || cluster.get(node, "/v1/kv").is(200).json()["buckets"].clone();
         let (mut names, mut redis) = (Value::Null, String::new());

@@ -1,6 +1,7 @@
 //! A cluster of servers in this process.
 
 use crate::wire::{Answer, http, try_http};
+use gramme_core::gossip::level::LEVEL;
 use gramme_core::{Layout, Member, NodeId};
 use gramme_server::cluster_file::ClusterFile;
 use gramme_server::run::{Addresses, RunError, Server, Sockets};
@@ -41,9 +42,20 @@ pub(crate) const THREE: Shape =
     Shape { nodes: 3, n: 3, partitions: 16, engine: "memory", shards: &[2], flags: Vec::new() };
 
 impl Cluster {
-    /// Starts all nodes; they serve, and need not have met.
+    /// Starts all nodes, and waits until they have met and use the newest formats. Before that, requests may fail.
     pub(crate) fn start(shape: &Shape) -> Cluster {
-        Cluster::prepare(shape, |_| ()).run()
+        let cluster = Cluster::prepare(shape, |_| ()).run();
+        let token = shape.flags.iter().find(|(key, _)| *key == "security.token");
+        let bearer = token.map(|(_, token)| format!("Bearer {token}"));
+        let headers: Vec<_> = bearer.iter().map(|bearer| ("Authorization", &**bearer)).collect();
+        for node in 0..shape.nodes {
+            cluster.wait_with(node, &headers, |status| {
+                status["members"].as_array().unwrap().iter().all(|member| member["connected"] == true)
+                    && status["node"]["standing"] == "continuous"
+                    && status["node"]["level"] == LEVEL
+            });
+        }
+        cluster
     }
 
     /// Everything but the servers: `first` may add files to the directory.
@@ -194,10 +206,19 @@ impl Cluster {
     }
 
     /// Waits until a node's status is as wanted.
-    pub(crate) fn wait(&self, node: usize, mut wanted: impl FnMut(&serde_json::Value) -> bool) {
+    pub(crate) fn wait(&self, node: usize, wanted: impl FnMut(&serde_json::Value) -> bool) {
+        self.wait_with(node, &[], wanted);
+    }
+
+    fn wait_with(
+        &self,
+        node: usize,
+        headers: &[(&str, &str)],
+        mut wanted: impl FnMut(&serde_json::Value) -> bool,
+    ) {
         let mut last = serde_json::Value::Null;
         until(|| {
-            if let Ok(answer) = try_http(self.http(node), "GET", "/v1/cluster/status", &[], b"") {
+            if let Ok(answer) = try_http(self.http(node), "GET", "/v1/cluster/status", headers, b"") {
                 last = answer.json();
             }
             last.is_object() && wanted(&last)

@@ -7,7 +7,6 @@ use crate::wire::Redis;
 #[test]
 fn databases_are_apart_and_the_same_at_every_node() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     transcript(
         &mut Redis::connect(cluster.resp(0)),
         &[("SELECT 15", "+OK"), ("SET k fifteen", "+OK"), ("SELECT 0", "+OK"), ("SET k zero", "+OK")],

@@ -21,7 +21,6 @@ const RACES: usize = 12;
 /// Runs a test with one client at each of three nodes, and again after one of the nodes has stopped.
 fn healthy_and_with_a_node_down(test: impl Fn(&mut [Redis; 3])) {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     test(&mut [0, 1, 2].map(|node| Redis::connect(cluster.resp(node))));
 
     stop_and_wait(&mut cluster, 0);

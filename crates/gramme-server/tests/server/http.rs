@@ -397,7 +397,6 @@ fn a_node_says_who_it_is_and_how_it_is() {
 #[test]
 fn what_clients_ask_for_is_counted_by_partition_at_the_node_they_ask() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.put(0, "/v1/kv/b/k", b"value").is(204);
     cluster.get(0, "/v1/kv/b/k").is(200);
     cluster.get(1, "/v1/kv/b/k").is(200);

@@ -6,7 +6,6 @@ use gramme_server::run::{RunError, Server, Sockets};
 #[test]
 fn a_node_that_is_no_member_is_let_in_by_all_and_serves_no_client_yet() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.put(0, "/v1/kv/b/k", b"x").is(204);
     let stranger = cluster.stranger(7, &[0]);
     let joiner = cluster.add(stranger);
@@ -70,7 +69,6 @@ fn a_node_that_listens_everywhere_must_say_where_it_is() {
 #[test]
 fn a_member_finds_the_others_through_its_seeds_if_the_cluster_file_knows_them_no_more() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.stop(2);
     // Where the cluster file says that the others are, nobody is any more.
     let path = cluster.directory.path().join("moved.gramme");

@@ -76,7 +76,6 @@ fn another_members_directory_and_a_stranger_are_refused() {
 #[test]
 fn a_node_whose_disk_was_emptied_takes_writes_and_is_refilled_without_a_read() {
     let mut cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
-    cluster.wait_met(&[0, 1, 2]);
     for i in 0..20 {
         cluster.ask(0, "PUT", &format!("/v1/kv/b/k{i}"), &[("gramme-consistency", "w=all")], b"x").is(204);
     }
@@ -105,7 +104,6 @@ fn a_node_whose_disk_was_emptied_takes_writes_and_is_refilled_without_a_read() {
 #[test]
 fn a_copy_that_runs_beside_its_original_is_turned_away() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut copy = cluster.nodes[0].settings.clone();
     for address in [&mut copy.http, &mut copy.resp, &mut copy.peer] {
         *address = "127.0.0.1:0".into();

@@ -187,7 +187,6 @@ fn queues_change_in_transactions() {
 #[test]
 fn each_item_goes_to_one_client() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let (each, done, unclear) = (80, AtomicUsize::new(0), AtomicUsize::new(0));
     let push = &|node: usize| {
         let mut redis = Redis::connect(cluster.resp(node));
@@ -249,7 +248,6 @@ fn items(answer: &str) -> Vec<String> {
 #[test]
 fn a_job_that_moves_is_in_one_list_or_both() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let jobs = 90;
     let names: String = (0..jobs).map(|job| format!(" j:{job}")).collect();
     assert_eq!(Redis::connect(cluster.resp(0)).ask(&format!("RPUSH waiting{names}")), format!(":{jobs}"));

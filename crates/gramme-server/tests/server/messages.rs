@@ -7,7 +7,6 @@ use crate::wire::Redis;
 #[test]
 fn subscribers_at_all_nodes_hear_what_a_client_publishes() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut clients: Vec<Redis> = (0..4).map(|client| Redis::connect(cluster.resp(client % 3))).collect();
     let [publisher, second, third, of_slot] = &mut clients[..] else { unreachable!() };
     assert!(third.ask("HELLO 3").contains("proto :3"));
@@ -109,7 +108,6 @@ fn a_subscriber_that_stops_reading_is_disconnected_and_others_miss_nothing() {
 #[test]
 fn messages_go_on_while_a_node_is_down() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let (mut publisher, mut second) = (Redis::connect(cluster.resp(0)), Redis::connect(cluster.resp(1)));
     let mut third = Redis::connect(cluster.resp(2));
     transcript(&mut second, &[("SUBSCRIBE news", "[subscribe news :1]")]);

@@ -6,7 +6,6 @@ use crate::wire::Redis;
 #[test]
 fn what_is_put_at_one_node_is_read_at_every_other() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     for node in 0..3 {
         let path = format!("/v1/kv/b/k{node}");
         let put = cluster.ask(node, "PUT", &path, &[("gramme-consistency", "w=all")], b"value").is(204);
@@ -22,7 +21,6 @@ fn what_is_put_at_one_node_is_read_at_every_other() {
 #[test]
 fn nodes_with_different_numbers_of_shards_understand_each_other() {
     let cluster = Cluster::start(&Shape { shards: &[1, 2, 3], ..THREE });
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
     for i in 0..60 {
         assert_eq!(redis[i % 3].ask(&format!("SET k{i} {i}")), "+OK");
@@ -33,7 +31,6 @@ fn nodes_with_different_numbers_of_shards_understand_each_other() {
 #[test]
 fn a_node_less_loses_nothing_and_the_node_comes_back() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.put(0, "/v1/kv/b/before", b"1").is(204);
     cluster.stop(2);
     cluster.wait(0, |status| status["members"][2]["connected"] == false);
@@ -55,7 +52,6 @@ fn a_node_less_loses_nothing_and_the_node_comes_back() {
 #[test]
 fn with_two_of_three_gone_a_request_says_what_became_of_it() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.put(0, "/v1/kv/b/k", b"x").is(204);
     cluster.stop(1);
     cluster.stop(2);
@@ -89,7 +85,6 @@ fn with_two_of_three_gone_a_request_says_what_became_of_it() {
 #[test]
 fn bucket_settings_reach_every_node() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.put(0, "/v1/buckets/b", br#"{"mode": "lww"}"#).is(200);
     for node in 0..3 {
         until(|| cluster.get(node, "/v1/buckets/b").json()["mode"] == "lww").unwrap();
@@ -99,7 +94,6 @@ fn bucket_settings_reach_every_node() {
 #[test]
 fn a_list_of_three_nodes_has_every_key_once() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     for i in 0..50 {
         cluster.put(i % 3, &format!("/v1/kv/b/k{i:02}"), b"x").is(204);
     }
@@ -112,7 +106,6 @@ fn a_list_of_three_nodes_has_every_key_once() {
 #[test]
 fn a_node_of_another_cluster_stays_outside() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut stranger = Cluster::prepare(&THREE, |_| ());
     // The stranger's cluster file names the first cluster's nodes as its peers.
     let path = stranger.directory.path().join("cluster.gramme");

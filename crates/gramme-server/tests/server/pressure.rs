@@ -54,7 +54,6 @@ fn many_clients_choose_a_new_database_at_once() {
 #[test]
 fn a_database_that_cannot_be_opened_yet_takes_its_writes_later_and_no_other_does() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis = Redis::connect(cluster.resp(0));
     until(|| redis.ask("PING") == "+PONG").unwrap();
     [1, 2].into_iter().for_each(|node| cluster.stop(node));
@@ -86,7 +85,6 @@ fn a_pattern_longer_than_any_key_needs_is_refused() {
 #[test]
 fn a_database_whose_bucket_was_taken_meanwhile_is_closed_to_every_command_with_keys() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis = Redis::connect(cluster.resp(0));
     until(|| redis.ask("PING") == "+PONG").unwrap();
     [1, 2].into_iter().for_each(|node| cluster.stop(node));

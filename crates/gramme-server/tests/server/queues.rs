@@ -9,7 +9,6 @@ use std::net::{Shutdown, TcpStream};
 #[test]
 fn a_client_waits_until_there_is_an_item() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut pushes = Redis::connect(cluster.resp(0));
     for (node, [waits, push, answer]) in [
         ["BLPOP none jobs 20", "RPUSH jobs one", "[jobs one]"],
@@ -101,7 +100,6 @@ fn workers_get_the_jobs_of_busy_producers_once_and_in_order() {
 #[test]
 fn jobs_that_their_worker_has_not_read_come_back() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut pushes = Redis::connect(cluster.resp(0));
     let job = "j".repeat(1_000_000);
     let jobs = 20;
@@ -128,7 +126,6 @@ fn jobs_that_their_worker_has_not_read_come_back() {
 #[test]
 fn only_the_job_of_a_worker_that_is_gone_comes_back() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut pushes = Redis::connect(cluster.resp(0));
     pushes.ask("RPUSH jobs quit half-closed gone");
     let mut quits = Redis::connect(cluster.resp(1));

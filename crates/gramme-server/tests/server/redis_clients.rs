@@ -28,7 +28,6 @@ fn a_request_over_http_runs_no_command() {
 #[test]
 fn a_node_that_cannot_serve_yet_says_so_to_those_who_ping() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis = Redis::connect(cluster.resp(0));
     until(|| redis.ask("PING") == "+PONG").unwrap();
     (0..3).for_each(|node| cluster.stop(node));
@@ -163,7 +162,6 @@ fn channels_and_patterns_are_left_apart() {
 #[test]
 fn clients_in_cluster_mode_find_the_nodes_and_lose_only_the_dead_one() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
     let ports = [0, 1, 2].map(|node| cluster.resp(node).port());
     let id = |node: usize| format!("{:040x}", 0xa1 + node);

@@ -97,7 +97,6 @@ fn a_key_is_given_more_or_less_time_and_keeps_its_value_and_type() {
 #[test]
 fn clients_at_three_nodes_have_one_winner_and_lose_no_append() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut nodes: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
     let mut at_once = |command: &str| -> Vec<String> {
         nodes.iter_mut().for_each(|node| node.send(format!("{command}\r\n").as_bytes()));
@@ -116,7 +115,6 @@ fn clients_at_three_nodes_have_one_winner_and_lose_no_append() {
 #[test]
 fn a_session_that_is_touched_while_it_is_written_keeps_the_last_value() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut nodes: Vec<Redis> = (0..3).map(|node| Redis::connect(cluster.resp(node))).collect();
     assert_eq!(nodes[0].ask("SETEX session 1000 0"), "+OK");
     for round in 1..=60 {
@@ -148,7 +146,6 @@ fn scan(cluster: &Cluster, nodes: usize, options: &str) -> (Vec<String>, usize) 
 #[test]
 fn keys_are_found_by_going_from_node_to_node() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis = Redis::connect(cluster.resp(0));
     let named = |from: usize, to: usize| {
         let mut names: Vec<String> = (from..to).map(|i| format!("cart:{i}")).collect();
@@ -328,7 +325,6 @@ fn clients_shake_hands_in_either_protocol() {
 #[test]
 fn all_nodes_name_the_same_master_to_clients_that_ask_sentinels() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     for node in 0..3 {
         let (at, master) = (cluster.resp(node), cluster.resp(0));
         let address = format!("[{} {}]", master.ip(), master.port());
@@ -365,7 +361,6 @@ fn all_nodes_name_the_same_master_to_clients_that_ask_sentinels() {
 #[test]
 fn a_node_that_is_cut_off_sends_clients_to_the_next() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.stop(1);
     cluster.stop(2);
     let mut redis = Redis::connect(cluster.resp(0));

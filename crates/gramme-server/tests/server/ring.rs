@@ -7,7 +7,6 @@ use gramme_core::ring::partition_of;
 #[test]
 fn a_client_finds_the_home_of_a_key_and_hears_who_else_coordinated() {
     let cluster = Cluster::start(&Shape { n: 1, ..THREE });
-    cluster.wait_met(&[0, 1, 2]);
     let answer = cluster.get(1, "/v1/cluster/ring").is(200);
     assert_eq!(answer.header("gramme-node"), "00000000000000a2");
     let ring = answer.json();
@@ -25,7 +24,6 @@ fn a_client_finds_the_home_of_a_key_and_hears_who_else_coordinated() {
 #[test]
 fn a_client_that_has_the_ring_is_sent_no_second_one() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     // The answer changes once more when a node hears from another one where that takes Redis clients.
     let (mut first, mut same) = (cluster.get(0, "/v1/cluster/ring").is(200), None);
     until(|| {

@@ -67,7 +67,6 @@ fn a_client_that_waits_for_switch_master_leaves_a_dead_node() {
 #[test]
 fn a_node_that_nobody_has_asked_for_the_master_publishes_the_switch_too() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut connection = Redis::connect(cluster.resp(2));
     connection.ask("SUBSCRIBE +switch-master");
     let mut listener = Listener { connection, name: "mymaster", master: cluster.resp(0) };

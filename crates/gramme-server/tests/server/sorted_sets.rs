@@ -118,7 +118,6 @@ fn several_sorted_sets_become_one() {
 #[test]
 fn additions_of_many_clients_all_count() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let add = &|client: usize| {
         let mut redis = Redis::connect(cluster.resp(client % 3));
         let mut scores: Vec<u64> = Vec::new();

@@ -69,7 +69,6 @@ fn a_stream_keeps_its_last_entries() {
 #[test]
 fn entries_of_many_clients_get_ascending_ids() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let add = |client: usize| {
         let mut redis = Redis::connect(cluster.resp(client % 3));
         (0..20).for_each(|at| {

@@ -201,7 +201,6 @@ fn what_a_transaction_does_to_one_key_is_one_write() {
 #[test]
 fn a_transaction_that_cannot_be_written_leaves_nothing() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis = Redis::connect(cluster.resp(0));
     let large = vec![b'x'; (1 << 20) + 1];
     transcript(&mut redis, &[("MULTI", "+OK"), ("SET a 1", "+QUEUED")]);

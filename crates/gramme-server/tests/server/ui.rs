@@ -107,7 +107,6 @@ fn paths_read(text: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn every_field_that_the_page_reads_is_in_the_answer() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.put(0, "/v1/kv/b/k", b"one").is(204);
     cluster.put(1, "/v1/kv/b/k", b"two").is(204);
     cluster.get(0, "/v1/kv/b/k").is(409);
@@ -170,7 +169,6 @@ fn every_field_that_the_page_reads_is_in_the_answer() {
 #[test]
 fn one_node_tells_the_past_latencies_of_all_that_answer() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     cluster.put(1, "/v1/kv/b/k", b"one").is(204);
     cluster.stop(2);
     let mut past = Json::Null;

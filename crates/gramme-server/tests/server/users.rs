@@ -41,7 +41,6 @@ fn knows(cluster: &Cluster, node: usize, token: &str, path: &str, status: u16) {
 #[test]
 fn a_user_is_known_at_every_node_and_a_removed_one_loses_all_sessions() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let admin = add(&cluster, "", "ada", &["admin"]);
     cluster.get(0, "/v1/kv/carts/u1").problem(401);
     let shop =
@@ -140,7 +139,6 @@ fn nobody_can_lock_everybody_out() {
 #[test]
 fn nodes_ask_each_other_whatever_tokens_there_are() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let admin = add(&cluster, "", "ada", &["admin"]);
     let shop = add(&cluster, &admin, "shop", &["read:carts"]);
     until(|| {

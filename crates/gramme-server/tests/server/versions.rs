@@ -261,7 +261,6 @@ fn conflicts_are_found_page_by_page() {
 #[test]
 fn a_connection_chooses_how_many_nodes_answer_it() {
     let mut cluster = Cluster::start(&Shape { n: 3, ..THREE });
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis = Redis::connect(cluster.resp(0));
     assert_eq!(redis.ask("GRAMME.CONSISTENCY"), "default");
     assert_eq!(redis.ask("GRAMME.CONSISTENCY ALL"), "all");

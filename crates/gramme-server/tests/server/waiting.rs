@@ -32,7 +32,6 @@ fn waiting(
 fn a_key_is_followed_through_its_life_at_homes_and_other_nodes() {
     const KEY: &str = "/v1/kv/carts/ann";
     let cluster = Cluster::start(&Shape { nodes: 4, ..THREE });
-    cluster.wait_met(&[0, 1, 2, 3]);
     let at_all = |headers: &[(&'static str, &str)], change: &dyn Fn() -> Answer| {
         let reads = [0, 1, 2, 3].map(|node| waiting(&cluster, node, KEY, headers));
         change().is(204);
@@ -84,7 +83,6 @@ fn a_redis_client_that_changes_a_collection_ends_the_wait() {
 #[test]
 fn a_node_that_stops_answers_those_who_wait() {
     let mut cluster = Cluster::start(&ONE);
-    cluster.wait_met(&[0]);
     let read = waiting(&cluster, 0, "/v1/kv/b/k", &[]);
     cluster.stop(0);
     assert_eq!(read.join().unwrap().header("preference-applied"), "wait=60");

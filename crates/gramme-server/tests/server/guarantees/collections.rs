@@ -81,7 +81,6 @@ fn each_item_goes_to_one_of_the_clients_blocked_at_different_nodes() {
 #[test]
 fn clients_blocked_at_one_node_are_served_in_order_from_their_first_key() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut workers = [(); 3].map(|()| blocked(&cluster, 1, "BLMPOP 0 2 high low LEFT"));
     let mut producer = Redis::connect(cluster.resp(0));
     assert_eq!(call(&mut producer, "MULTI; RPUSH high a b; RPUSH low c; EXEC"), "[:2 :1]");
@@ -91,7 +90,6 @@ fn clients_blocked_at_one_node_are_served_in_order_from_their_first_key() {
 #[test]
 fn a_blocked_client_keeps_waiting_while_its_key_has_another_type() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut worker = blocked(&cluster, 1, "BLPOP jobs 0");
     let mut producer = Redis::connect(cluster.resp(0));
     assert_eq!(call(&mut producer, "SET jobs text PX 200"), "+OK");
@@ -103,7 +101,6 @@ fn a_blocked_client_keeps_waiting_while_its_key_has_another_type() {
 #[test]
 fn a_blocked_client_is_not_overtaken_by_a_later_one_at_its_node() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut producer = Redis::connect(cluster.resp(1));
     let mut first = blocked(&cluster, 1, "BLPOP a 0");
     assert_eq!(call(&mut producer, "RPUSH a 3 4; BLPOP a 0"), "[a 4]");
@@ -113,7 +110,6 @@ fn a_blocked_client_is_not_overtaken_by_a_later_one_at_its_node() {
 #[test]
 fn clients_that_wait_for_something_else_hold_up_no_other() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let mut producer = Redis::connect(cluster.resp(0));
     call(&mut producer, "SET text 1; XADD news 1-1 a b");
     let _others = ["BZPOPMIN second 0", "BLMOVE none second LEFT LEFT 0", "XREAD BLOCK 0 STREAMS news 9-0"]

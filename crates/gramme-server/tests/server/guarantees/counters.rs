@@ -73,7 +73,6 @@ fn incr_that_races_with_del_comes_before_it_or_after_it() {
 #[test]
 fn set_at_a_restarted_node_replaces_what_the_node_has_missed() {
     let mut cluster = Cluster::start(&Shape { engine: "log", ..THREE });
-    cluster.wait_met(&[0, 1, 2]);
     stop_and_wait(&mut cluster, 2);
     let mut ann = Redis::connect(cluster.resp(0));
     for n in 0..RACES {

@@ -34,7 +34,6 @@ fn commands_over_all_keys_see_every_acknowledged_key() {
 #[test]
 fn http_keeps_concurrent_writes_and_replaces_what_was_read_also_with_a_node_down() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let write_and_merge = |cluster: &Cluster, path: &str| {
         cluster.put(1, path, b"pen").is(204);
         assert_eq!(cluster.get(2, path).is(200).text(), "pen");

@@ -18,7 +18,6 @@ const WRITES: [&str; 7] = [
 #[test]
 fn wait_counts_only_the_nodes_that_have_the_writes() {
     let mut cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
-    cluster.wait_met(&[0, 1, 2]);
     let mut earlier = Redis::connect(cluster.resp(1));
     until(|| earlier.ask("WAIT 0 0") == ":2").unwrap();
     for write in WRITES {
@@ -47,7 +46,6 @@ fn wait_counts_only_the_nodes_that_have_the_writes() {
 #[test]
 fn waitaof_counts_a_buffered_write_once_it_is_on_disk() {
     let cluster = Cluster::start(&Shape { engine: "fjall", ..THREE });
-    cluster.wait_met(&[0, 1, 2]);
     let mut redis = Redis::connect(cluster.resp(0));
     call(&mut redis, "GRAMME.PUT k v BUFFERED true W 2");
     assert_eq!(call(&mut redis, "MULTI; WAITAOF 1 1 0; EXEC"), "[[:0 :0]]");

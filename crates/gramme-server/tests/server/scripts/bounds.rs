@@ -71,7 +71,6 @@ fn a_negative_count_gives_exactly_so_many_random_elements() {
 #[test]
 fn a_scan_of_a_collection_goes_on_at_any_node_and_after_a_restart() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let names = || (0..600).map(|number| format!("member:{number}"));
     let mut writer = Redis::connect(cluster.resp(0));
     assert_eq!(say_many(&mut writer, &["SADD", "s"], names()), ":600");

@@ -7,7 +7,6 @@ use crate::wire::Redis;
 #[test]
 fn every_node_knows_a_loaded_script_until_it_is_flushed() {
     let mut cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let at = |cluster: &Cluster, node, words: &[&str]| say(&mut Redis::connect(cluster.resp(node)), words);
     assert!(at(&cluster, 0, &["SCRIPT", "LOAD", "return return"]).starts_with("-ERR Error compiling script"));
     let name = at(&cluster, 0, &["SCRIPT", "LOAD", "return ARGV[1]"]);

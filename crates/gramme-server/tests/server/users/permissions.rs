@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 #[test]
 fn a_waiting_client_that_has_lost_its_permission_gets_nothing_and_the_next_one_does() {
     let cluster = Cluster::start(&THREE);
-    cluster.wait_met(&[0, 1, 2]);
     let admin = add(&cluster, "", "ada", &["admin"]);
     let [removed, demoted] =
         ["removed", "demoted"].map(|name| add(&cluster, &admin, name, &["read", "write"]));
