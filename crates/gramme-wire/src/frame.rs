@@ -1,5 +1,5 @@
-//! Frames: nodes cut the stream of bytes between them into whole, checked pieces. A frame has a header of 16 bytes,
-//! then a body. Byte table: `docs/format/wire.md`.
+//! Splits the byte stream between nodes into checksummed frames. A frame is a 16-byte header followed by a body. Byte table:
+//! `docs/format/wire.md`.
 //!
 //! Invariant: a body that [`FrameReader`] hands out is exactly what the sender framed. The header has a checksum of
 //! its own, so that the receiver notices a garbled length before it waits for that many bytes.
@@ -19,11 +19,11 @@ use std::fmt;
 pub enum Kind {
     /// The first frame from the node that opened the connection: [`crate::hello::Hello`].
     Hello = 1,
-    /// The acceptor's answer to it.
+    /// The acceptor's reply to `Hello`.
     Welcome = 2,
-    /// The proof, by the node that opened the connection, that it knows the cluster's secret.
+    /// The dialer's proof that it knows the cluster's secret.
     Proof = 3,
-    /// The last frame of the handshake, from the node that was called. Then both sides send messages.
+    /// The last frame of the handshake, sent by the acceptor. After it, both sides send messages.
     Ready = 4,
     /// Why the sender refuses the connection, which it closes after this frame.
     Refusal = 5,
@@ -33,12 +33,12 @@ pub enum Kind {
     PubSub = 7,
 }
 
-/// One whole frame whose checksums hold.
+/// A complete frame with valid checksums.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// What the body contains.
     pub kind: Kind,
-    /// A slice of the buffer that the frame was read into. Code that keeps a part of it for long copies that part.
+    /// A slice of the read buffer. Copy any part that is kept for long, or it pins the buffer.
     pub body: Bytes,
 }
 
@@ -57,18 +57,18 @@ pub enum WireError {
     TooLarge(u64),
     /// The body fails its checksum.
     Checksum,
-    /// The frame is whole, but its kind is not allowed at this point.
+    /// The frame is intact, but its kind is not allowed at this point.
     Unexpected(Kind),
-    /// The frame is whole, but this release does not know its message. The receiver may skip it and read on.
+    /// The frame is intact, but this release does not know its message. The receiver may skip it and continue.
     UnknownMessage(u8),
-    /// The frame is whole, but its body contains an impossible value.
+    /// The frame is intact, but its body contains an invalid value.
     Malformed,
-    /// The frame is whole, but its key is not valid.
+    /// The frame is intact, but its key is invalid.
     Key(BadKey),
 }
 
 impl WireError {
-    /// Whether the receiver may read on after this error, since only one message is lost.
+    /// Whether the receiver may continue reading after this error, because only one message is lost.
     pub fn is_skippable(self) -> bool {
         matches!(self, WireError::UnknownMessage(_))
     }
@@ -92,7 +92,7 @@ impl fmt::Display for WireError {
             }
             WireError::Critical(bits) => write!(
                 f,
-                "the frame bears critical flags {bits:#04x}, which this release does not know: upgrade this node"
+                "the frame has critical flags {bits:#04x}, which this release does not know: upgrade this node"
             ),
             WireError::TooLarge(bytes) => {
                 write!(f, "a frame of {bytes} bytes is larger than may be sent here")
@@ -104,8 +104,8 @@ impl fmt::Display for WireError {
             WireError::UnknownMessage(tag) => {
                 write!(f, "the message has number {tag}, which this release does not know")
             }
-            WireError::Malformed => write!(f, "the frame's body does not have the form it should"),
-            WireError::Key(bad) => write!(f, "the message's key cannot be: {bad}"),
+            WireError::Malformed => write!(f, "the frame's body is malformed"),
+            WireError::Key(bad) => write!(f, "the message's key is invalid: {bad}"),
         }
     }
 }
@@ -124,11 +124,11 @@ impl From<BadKey> for WireError {
     }
 }
 
-/// Takes whole frames off a buffer that grows at its end, without copying them.
+/// Splits complete frames off the front of a read buffer, without copying them.
 #[derive(Debug)]
 pub struct FrameReader {
     bytes_max: usize,
-    /// The header of the frame whose body is not whole yet. The reader has taken it off the buffer.
+    /// The header of the frame whose body is still incomplete. It has already been removed from the buffer.
     open: Option<Header>,
 }
 
@@ -139,18 +139,18 @@ impl Default for FrameReader {
 }
 
 impl FrameReader {
-    /// Returns a reader for bodies of up to [`FRAME_BYTES_MAX`], for peers that have proved who they are.
+    /// Returns a reader for bodies of up to [`FRAME_BYTES_MAX`], for authenticated peers.
     pub fn new() -> FrameReader {
         FrameReader::with_max(FRAME_BYTES_MAX)
     }
 
-    /// Returns a reader for bodies of up to `bytes_max` bytes. Peers that have proved nothing yet may send
-    /// [`crate::hello::HELLO_BYTES_MAX`]. After the handshake the caller makes a new reader for the same buffer.
+    /// Returns a reader for bodies of up to `bytes_max` bytes. Unauthenticated peers may send [`crate::hello::HELLO_BYTES_MAX`]. After the
+    /// handshake the caller creates a new reader for the same buffer.
     pub fn with_max(bytes_max: usize) -> FrameReader {
         FrameReader { bytes_max: bytes_max.min(FRAME_BYTES_MAX), open: None }
     }
 
-    /// Takes the next whole frame off the front of `buf`; returns `None` until more bytes have arrived.
+    /// Takes the next complete frame off the front of `buf`, or returns `None` if more bytes are needed.
     pub fn next(&mut self, buf: &mut BytesMut) -> Result<Option<Frame>, WireError> {
         loop {
             let header = match self.open.take() {
@@ -174,8 +174,7 @@ impl FrameReader {
         }
     }
 
-    /// Returns how many bytes the present frame needs beyond those in `buf`, as advice for the next read; 0 between
-    /// frames.
+    /// Returns how many more bytes the current frame needs, as a size hint for the next read. Returns 0 between frames.
     pub fn missing(&self, buf: &BytesMut) -> usize {
         self.open.as_ref().map_or(0, |header| header.body_len.saturating_sub(buf.len()))
     }
@@ -216,7 +215,7 @@ impl Header {
     }
 }
 
-/// Returns the header of a frame with such a body.
+/// Builds a frame header.
 pub(crate) fn header(kind: Kind, body_len: u32, checksum: u32) -> [u8; HEADER_BYTES] {
     let mut bytes = [0; HEADER_BYTES];
     bytes[0] = MAGIC;
@@ -240,7 +239,7 @@ fn kind_of(byte: u8) -> Option<Kind> {
 
 /// Bytes of the header in front of each body.
 pub const HEADER_BYTES: usize = 16;
-/// No ASCII letter, so that a node recognises HTTP and Redis clients on the wrong port by their first byte.
+/// Not ASCII, so that the first byte reveals HTTP and Redis clients that connect to the wrong port.
 const MAGIC: u8 = 0xd7;
 const VERSION: u8 = 1;
 /// The flags that a reader must know to understand the frame. It may ignore the other four.

@@ -1,5 +1,5 @@
-//! The handshake of two nodes: they tell each other who they are, prove that they know the cluster's secret, and
-//! agree on a protocol. Byte tables: `docs/format/wire.md`.
+//! The peer handshake: two nodes identify themselves, prove that they know the cluster's secret, and agree on a protocol. Byte tables:
+//! `docs/format/wire.md`.
 //!
 //! ```text
 //! dialer                                    acceptor
@@ -11,20 +11,18 @@
 //!                                   <----   Ready    proof, "I remember you"
 //! ```
 //!
-//! A proof is a 128-bit SipHash under the cluster's secret. It covers both sides' facts and nonces, the sender's role,
-//! and what the sender remembers. So a proof is of no use in another connection, or if it is sent back to its sender. A
-//! node tells a peer which store id it remembers of that peer only after two things: the peer has proved that it knows
-//! the secret, and the node has durably stored the store id that the peer has just sent. So the peer can rely on "I
-//! never knew you", and a stranger cannot make a node remember a false store id.
+//! A proof is a 128-bit SipHash keyed with the cluster's secret. It covers both sides' facts and nonces, the sender's role, and what the
+//! sender remembers, so it cannot be replayed on another connection or reflected to its sender. A node reveals which store id it remembers
+//! for a peer only after the peer has authenticated, and after the node has durably stored the store id that the peer has just sent. So the
+//! peer can rely on "I never knew you", and a stranger cannot make a node remember a false store id.
 //!
-//! A node accepts every peer that knows the secret, whether it is a member or not: it must hear a node that asks to
-//! join, and tell a node with an older layout of the newer one. It refuses only nodes that were removed and have
-//! nothing left to hand over (*decommissioned*), even if they know the secret.
+//! A node accepts any peer that knows the secret, member or not, because it must hear from nodes that want to join, and must send the new
+//! layout to nodes that have an old one. The exception is *decommissioned* nodes, which were removed and have nothing left to hand over.
 //!
-//! Invariant: the peer of a [`Met`] has proved that it knows the secret once [`Dialer::take_welcome`] or
-//! [`Met::take_remembered`] has returned `Ok`. The handshake does not encrypt the messages that follow; TLS does that.
+//! Invariant: the peer of a [`Handshake`] is authenticated once [`Dialer::take_welcome`] or [`Handshake::take_remembered`] has returned
+//! `Ok`. The handshake does not encrypt the messages that follow; TLS does that.
 //!
-//! This module does not wait: the caller sends and receives frames, limits the time, and closes the connection.
+//! This module does no I/O: the caller sends and receives frames, enforces timeouts, and closes the connection.
 
 use crate::frame::{Frame, Kind, WireError};
 use crate::outgoing::FrameWriter;
@@ -39,20 +37,20 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::Hasher;
 
-/// What a node tells a peer about itself in the handshake.
+/// A node's description of itself in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The oldest peer protocol that the node speaks; see [`PROTOCOL_MIN`].
     pub protocol_min: u16,
     /// The newest peer protocol that the node speaks; see [`PROTOCOL_MAX`].
     pub protocol_max: u16,
-    /// The features that the node has beyond the protocol, one bit each. Both sides use those that both have.
+    /// The node's optional features, one bit each. A connection uses those that both sides have.
     pub features: u64,
     /// The features that the other side must have too.
     pub critical: u64,
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// The layout that the node reads by. Peers do not refuse another layout, since layouts change while nodes talk.
+    /// The node's read layout. A different layout is no reason to refuse a peer, since layouts change while nodes are connected.
     pub layout: LayoutHash,
     /// The id of the node's data directory.
     pub store: StoreId,
@@ -60,14 +58,13 @@ pub struct Hello {
     pub shard: u8,
     /// How many shards the node runs.
     pub shards: u8,
-    /// A random number, drawn when the process started. It shows whether a node has called itself or two processes run
-    /// under one node id.
+    /// A random number chosen at process start. It distinguishes a node that has dialed itself from two processes with the same node id.
     pub boot: u64,
     /// The address for HTTP clients, `host:port`; empty if the node has none.
     pub http: String,
     /// The address for Redis clients, `host:port`; empty if the node has none.
     pub resp: String,
-    /// Random bytes, drawn for this connection alone.
+    /// Random bytes, unique to this connection.
     pub nonce: [u8; 16],
 }
 
@@ -84,7 +81,7 @@ pub struct Negotiated {
 pub enum Broken {
     /// The peer sent something that does not belong to a handshake.
     Wire(WireError),
-    /// This node refuses the peer, and should tell it why: [`Refusal::encode`].
+    /// This node refuses the peer, and should send it the reason with [`Refusal::encode`].
     Refused(Refusal),
     RefusedByPeer(Refusal),
 }
@@ -134,8 +131,8 @@ impl Dialer {
         Dialer { mine, said }
     }
 
-    /// Takes the acceptor's Welcome, and checks that the acceptor knows the secret. The caller then makes the store
-    /// id in [`Met::peer`] durable, and calls [`Met::remember`].
+    /// Processes the acceptor's Welcome, and checks that the acceptor knows the secret. The caller then makes the store id in
+    /// [`Handshake::peer`] durable, and calls [`Handshake::remember`].
     pub fn take_welcome(
         self,
         frame: &Frame,
@@ -156,8 +153,8 @@ impl Dialer {
     }
 }
 
-/// Takes the dialer's Hello, and appends the acceptor's Welcome to `out`. The dialer has proved nothing yet: until
-/// [`Met::take_remembered`] returns `Ok`, the caller must not store anything that the dialer says.
+/// Processes the dialer's Hello, and appends the acceptor's Welcome to `out`. The dialer is not authenticated yet: the caller must not
+/// store anything from it until [`Handshake::take_remembered`] returns `Ok`.
 pub fn accept(
     mine: &Hello,
     frame: &Frame,
@@ -179,7 +176,7 @@ pub fn accept(
 /// A handshake in which both sides have sent their facts.
 #[derive(Debug)]
 pub struct Met {
-    /// What the peer says of itself.
+    /// The peer's description of itself.
     pub peer: Hello,
     /// What both sides have agreed on.
     pub agreed: Negotiated,
@@ -191,8 +188,8 @@ pub struct Met {
 }
 
 impl Met {
-    /// Appends this side's last frame: its proof, and the store id that it remembers of the peer from earlier, `None`
-    /// if it has never met the peer. Call this only after the store id in [`Met::peer`] has been stored durably.
+    /// Appends this side's last frame: its proof, and the store id that it remembers for the peer (`None` if it has never met the peer).
+    /// Call this only after the store id in [`Handshake::peer`] has been stored durably.
     pub fn remember(&self, remembered: Option<StoreId>, out: &mut BytesMut) {
         let kind = self.role.last_word();
         let mut w = Writer::with_capacity(32);
@@ -203,8 +200,8 @@ impl Met {
         append(kind, out, w.as_slice());
     }
 
-    /// Takes the peer's last frame, Proof or Ready, and checks that the peer knows the secret. Returns the
-    /// store id that the peer remembers of this node from earlier.
+    /// Processes the peer's last frame, Proof or Ready, and checks that the peer knows the secret. Returns the store id that the peer
+    /// remembers for this node.
     pub fn take_remembered(&self, frame: &Frame) -> Result<Option<StoreId>, Broken> {
         let kind = self.role.other().last_word();
         let body = expect(frame, kind)?;
@@ -222,8 +219,7 @@ impl Met {
         }
     }
 
-    /// Returns the proof as one number. Callers compare it as a whole, so that the time of the comparison tells nothing
-    /// about the proof.
+    /// Returns the proof as a single integer, so that callers compare it in constant time.
     fn proof(&self, kind: Kind, said: &[u8]) -> u128 {
         let mut sip = SipHasher24::new_with_key(&self.secret);
         sip.write(PROOF_LABEL);
@@ -265,7 +261,7 @@ pub fn check_hello(
 }
 
 impl Hello {
-    /// Reads the first frame of a dialer without checking who sent it. Proxies between nodes use this.
+    /// Parses a dialer's first frame without authenticating it. For proxies between nodes.
     pub fn overheard(frame: &Frame) -> Result<Hello, WireError> {
         match frame.kind {
             Kind::Hello => Ok(Hello::from_bytes(&frame.body)?),
@@ -355,8 +351,8 @@ impl Role {
     }
 }
 
-/// What nodes, and clients that trust only the cluster's own authority, offer as a protocol (ALPN) when they begin TLS.
-/// A node with a second certificate for clients then shows the one of that authority.
+/// The ALPN protocol offered by nodes, and by clients that trust only the cluster's own certificate authority. A node that has a second
+/// certificate for clients then presents the one from the cluster's authority.
 pub const OWN_AUTHORITY: &[u8] = b"gramme-own-authority";
 
 /// The feature of nodes that read [`crate::Op::SetTtl`], which are those of release 5feb7bb and newer ones. Nodes
@@ -371,7 +367,6 @@ pub const FEATURES: u64 = EXTENDS | USERS | PUBSUB | NUMBERS | COMMANDS | GROUPS
 pub const PROTOCOL_MIN: u16 = 1;
 /// The newest peer protocol of this release.
 pub const PROTOCOL_MAX: u16 = 1;
-/// The most bytes that a peer may send in one frame before it has proved itself: enough for facts with two long
-/// addresses.
+/// The largest frame that an unauthenticated peer may send: enough for a [`Hello`] with two long addresses.
 pub const HELLO_BYTES_MAX: usize = 4096;
 const PROOF_LABEL: &[u8] = b"gramme peer handshake 1";

@@ -1,6 +1,5 @@
-//! Encodes and decodes, without sockets: messages between peers ([`message`], [`peer`]), their handshake ([`hello`],
-//! [`refusal`]), what they tell each other about channels ([`pubsub`]), frames ([`frame`], [`outgoing`]), and the Redis
-//! protocol ([`resp`]).
+//! Codecs without I/O: peer messages ([`message`], [`peer`]), the handshake ([`hello`], [`refusal`]), pub/sub between nodes ([`pubsub`]),
+//! frames ([`frame`], [`outgoing`]), and the Redis protocol ([`resp`]).
 //!
 //! Parsers are safe with any input. They return errors, allocate within the limits of [`gramme_core::limits`], and
 //! never panic. The crate only translates messages; `gramme-node` acts on them.

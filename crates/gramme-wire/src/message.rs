@@ -1,9 +1,8 @@
 //! The messages between peers. [`PeerRequest`] and [`PeerReply`] list them all.
 //!
-//! Requests carry the time until their deadline and the sender's monotonic clock. From both the receiver can tell how
-//! long a request was delayed on its way, without comparing wall clocks. Replies repeat the request's `correlation`.
-//! Nodes send whole records. The coordinator encodes a record once ([`gramme_core::codec::encode_record`]), and every
-//! queue, socket and batch gets those bytes.
+//! Requests carry their remaining time and the sender's monotonic clock, from which the receiver estimates the transit delay without
+//! comparing wall clocks. Replies echo the request's `correlation`. Nodes send complete records. The coordinator encodes a record once
+//! ([`gramme_core::codec::encode_record`]), and all queues, sockets and batches share those bytes.
 
 mod client;
 mod op;
@@ -27,13 +26,12 @@ use gramme_core::gossip::level::NUMBERS;
 /// One message between two nodes, sent as one frame.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
-    /// The number of a request, which its reply repeats. The top byte names the shard that asks. A process never uses
-    /// a number twice.
+    /// The request's id, which its reply echoes. The top byte is the requesting shard. A process never reuses an id.
     pub correlation: u64,
     /// The partition that the message is about. The shard that owns the partition handles a request. Shard 0 handles
     /// requests with [`Message::NO_PARTITION`].
     pub partition: PartitionId,
-    /// The microseconds from the sending of the request to its deadline; 0 in replies.
+    /// Microseconds until the request's deadline, at the time of sending; 0 in replies.
     pub remaining_us: u32,
     /// The sender's monotonic clock when it sent the message, in nanoseconds.
     pub sent_ns: u64,
@@ -41,7 +39,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// The partition of messages that are about no partition.
+    /// The partition of messages that are not about any partition.
     pub const NO_PARTITION: PartitionId = PartitionId(u16::MAX);
 
     /// Returns which of `shards` shards of the receiving process handles the message. For a reply this is the shard
@@ -59,9 +57,9 @@ impl Message {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
-    /// The sender asks or tells something.
+    /// A request or a notification.
     Request(PeerRequest),
-    /// The sender answers the request with the same correlation.
+    /// The reply to the request with the same correlation.
     Reply(PeerReply),
 }
 

@@ -1,5 +1,5 @@
-//! Hash trees: what they notice and what they ignore. A tree that was changed one write at a time, stored and
-//! replayed after a crash equals, byte for byte, the one built anew from the records.
+//! Merkle trees: which differences they detect and which they ignore. A tree that is updated write by write, stored, and replayed after a
+//! crash must equal the one rebuilt from the records, byte for byte.
 
 #![allow(clippy::type_complexity, reason = "what a strategy gives is named where it is taken apart")]
 
@@ -144,7 +144,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What is on the disk: the tree as it was once, and every change of a record since.
+/// What is on disk: a checkpoint of the tree, and all record changes since.
 struct Disk {
     checkpoint: Vec<u8>,
     log: Vec<(Key, Item, Item)>,

@@ -1,5 +1,5 @@
-//! What happened before what: the paper's Figure 3, and the laws of put and join against an oracle that keeps
-//! every causal history in full (`docs/protocol.md#versions-and-contexts`).
+//! Causality: the paper's Figure 3, and the laws of put and join, checked against an oracle that keeps every causal history in full
+//! (`docs/protocol.md#versions-and-contexts`).
 
 use crate::common::{Replica, cases, clock_of, dot, joined, key, sibling, tombstone, values};
 use gramme_core::{Clock, Context, Dot, Record};
@@ -107,8 +107,8 @@ fn a_coordinator_without_a_record_claims_only_its_own_write() {
 
 #[test]
 fn what_a_context_shows_of_a_forgotten_life_is_believed_and_no_more() {
-    // The coordinator lost its record; the context shows event 3 of its life, but not 4, which is a sibling
-    // at another replica: the new write must not cover it.
+    // The coordinator has lost its record. The context covers event 3 of its incarnation, but not event 4, which is a sibling at another
+    // replica. The new write must not cover event 4.
     let elsewhere = Record::new()
         .put(&Context::blind(), sibling(dot(1, 3), 3, "seen"))
         .put(&Context::blind(), sibling(dot(1, 4), 4, "unseen"));
@@ -178,7 +178,7 @@ fn a_value_expires_by_its_own_stamp() {
 fn a_thousand_interleaved_updates_never_leave_more_than_two_siblings() {
     let mut homes = [Replica::new(1), Replica::new(2)];
     for turn in 0..1000 {
-        // Both read the same state, then both write: the worst that two clients can do to each other.
+        // Both clients read the same state and then write, which is the worst case.
         let seen = [homes[0].read(), homes[1].read()];
         for client in 0..2 {
             homes[client].put(&seen[client], &format!("{client}/{turn}"));
@@ -239,13 +239,13 @@ const REPLICAS: usize = 4;
 enum Step {
     /// A put or delete at a replica, with the `context`-th context handed out so far (or none).
     Put { at: usize, context: Option<usize>, delete: bool },
-    /// A read of some replicas, by the bits of `of`; its context is handed out.
+    /// Reads the replicas in the bit set `replicas`, and hands out the resulting context.
     Read { of: usize },
     /// The state of a replica is put on the wire.
     Send { from: usize },
     /// The `message`-th state ever sent arrives: late, twice, in any order.
     Arrive { message: usize, at: usize },
-    /// A replica starts a new life over the same store.
+    /// A replica starts a new incarnation on the same store.
     Restart { at: usize },
     /// Writes of other keys advance a replica's counter.
     Elsewhere { at: usize, writes: u64 },
@@ -265,15 +265,15 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..60)
 }
 
-/// The events that a state has in its past, named by number; the whole truth, which clocks only summarise.
+/// The numbers of all events in a state's past. Clocks only summarise this.
 type History = BTreeSet<usize>;
 
-/// The oracle's world beside the real one.
+/// The real replicas, with the oracle's histories beside them.
 #[derive(Default)]
 struct World {
     replicas: Vec<Replica>,
     histories: Vec<History>,
-    /// Of each event: its dot, and every event in its past.
+    /// Each event's dot, and all events in its past.
     events: Vec<(Dot, History)>,
     contexts: Vec<(Context, History)>,
     wire: Vec<(Record, History)>,
@@ -364,7 +364,7 @@ proptest! {
             world.take(step);
             world.check();
         }
-        // Joined in any order, everybody's state is one state.
+        // Joining all replicas gives the same state in any order.
         let all = joined(world.replicas.iter().map(|r| &r.record));
         let back = joined(world.replicas.iter().rev().map(|r| &r.record));
         prop_assert_eq!(&all, &back);

@@ -1,4 +1,4 @@
-//! What a reader is shown, as a table: bucket mode by what a record holds.
+//! A table of what a reader sees, for each bucket mode and record content.
 
 use crate::common::{dot, sibling, tombstone};
 use gramme_core::bucket::Mode;

@@ -12,7 +12,7 @@ use gramme_core::record::{Content, Spent, checksum};
 use gramme_core::{Context, Dot, Key, NodeId, Outcome, Record, RequestId};
 use std::fmt;
 
-/// A client's write. The node that receives it from the client builds this value, and may forward it to a coordinator.
+/// A client's write. The door builds it, and may forward it to a coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Put {
     pub key: Key,
@@ -20,37 +20,37 @@ pub struct Put {
     /// The content type that the client gave; empty if it gave none.
     pub content_type: Bytes,
     pub meta: Vec<(Bytes, Bytes)>,
-    /// How long the value lives, in milliseconds; `None` leaves it to the bucket, 0 is for ever.
+    /// The TTL in milliseconds. `None` uses the bucket's default, and 0 means no expiry.
     pub ttl_ms: Option<u64>,
-    /// When the value expires, in milliseconds since 1970, if the client has named the time. `ttl_ms` then says about the same.
+    /// The expiry time in Unix milliseconds, if the client gave an absolute time. `ttl_ms` is then roughly equivalent.
     pub expires_ms: Option<u64>,
     /// What the client has seen; `None` for a put without a context.
     pub context: Option<Context>,
-    /// Durable copies to wait for; `None` leaves it to the bucket.
+    /// Durable copies to wait for; `None` uses the bucket's default.
     pub w: Option<Level>,
     /// How many of the durable copies must be on homes.
     pub pw: u8,
-    /// The client's name for the write.
+    /// The client's id for the write.
     pub request: RequestId,
     /// Whether the client says that an earlier attempt may have been applied.
     pub retry: bool,
-    /// Whether copies in memory count (the paper, 6.1); `None` leaves it to the bucket.
+    /// Whether copies in memory count (section 6.1 of the paper); `None` uses the bucket's default.
     pub buffered: Option<bool>,
-    /// A condition on what the key holds. If it does not hold, the coordinator does not carry out the write.
+    /// A condition on the key's current state. If it fails, the coordinator does not apply the write.
     pub expect: Option<Expect>,
-    /// Whether the answer should say which nodes were asked and when each answered.
+    /// Whether the response should list the nodes that were contacted, and when each replied.
     pub explain: bool,
     /// The keyspace notifications of the write. With `None` they follow from its operation.
     pub events: Option<Box<[Event]>>,
 }
 
 impl Put {
-    /// Makes a write that stores a value or a tombstone, and leaves all options to the bucket.
+    /// Creates a write of a value or a tombstone, with the bucket's default options.
     pub fn new(key: Key, content: Content, request: RequestId) -> Put {
         Put::with_op(key, content.into(), request)
     }
 
-    /// Makes a write that leaves all options to the bucket.
+    /// Creates a write with the bucket's default options.
     pub fn with_op(key: Key, op: Op, request: RequestId) -> Put {
         Put {
             key,
@@ -81,13 +81,13 @@ impl Put {
         self.expect.is_some() || self.op.reads_first()
     }
 
-    /// Returns how many milliseconds a coordinator may be busy with the elements of this write.
+    /// Returns how many milliseconds a coordinator may need to process this write's elements.
     pub fn work_ms(&self) -> u64 {
         let (count, bytes) = self.edited();
         elements_ms(count, bytes as u64)
     }
 
-    /// Returns about how many bytes the write has in a message.
+    /// Returns the approximate encoded size of the write.
     pub fn bytes(&self) -> usize {
         let (count, bytes) = self.edited();
         PUT_OVERHEAD_BYTES
@@ -106,7 +106,7 @@ impl Put {
         (list.len(), list.iter().map(bytes_of).sum())
     }
 
-    /// Whether a record is as this write expects it, if it expects anything.
+    /// Whether the record satisfies this write's condition, if it has one.
     pub fn finds_as_expected(&self, record: &Record, mode: Mode, now_ms: u64) -> bool {
         let tagged = |tag| !record.siblings().is_empty() && record.tag() == tag;
         self.expect.is_none_or(|expect| match expect {
@@ -151,11 +151,11 @@ pub enum Expect {
     Tag(u64),
     /// Any other siblings, or none.
     NotTag(u64),
-    /// The elements that the write changes are as its client has read them. The others may be anything.
+    /// The elements that the write changes are unchanged since the client read them. Other elements do not matter.
     Elements(Expected),
 }
 
-/// How many nodes answered a request.
+/// How many nodes acknowledged a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Acks {
     pub homes: u8,
@@ -163,7 +163,7 @@ pub struct Acks {
 }
 
 impl Acks {
-    /// Returns how many distinct nodes answered.
+    /// Returns the number of distinct nodes that replied.
     pub fn total(self) -> u8 {
         self.homes + self.fallbacks
     }
@@ -175,10 +175,10 @@ impl fmt::Display for Acks {
     }
 }
 
-/// A write that is durable on as many nodes as were asked for.
+/// The result of a write that has reached its quorum.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Done {
-    /// The write's name.
+    /// The write's unique id.
     pub dot: Dot,
     /// What the client has seen after this write: the context that it sent, and this dot.
     pub context: Context,
@@ -192,20 +192,20 @@ pub struct Done {
     pub coordinator: NodeId,
     /// One line per step, if the client asked for them.
     pub explain: Vec<String>,
-    /// The number after an addition.
+    /// The counter's value after an addition.
     pub number: Option<i64>,
 }
 
-/// Why a request failed, and what it may have done nevertheless.
+/// Why a request failed, and whether it may have been applied anyway.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
     /// Why the request failed.
     pub reason: Reason,
-    /// What became of the write; `NotApplied` for reads.
+    /// The outcome of the write; `NotApplied` for reads.
     pub outcome: Outcome,
-    /// How many nodes answered as wanted.
+    /// How many nodes replied successfully.
     pub acks: Acks,
-    /// How many nodes had to answer.
+    /// How many replies were needed.
     pub needed: u8,
     /// One line per step, if the client asked for them.
     pub explain: Vec<String>,
@@ -223,12 +223,12 @@ impl Failure {
         }
     }
 
-    /// Returns a failure after which the write may show up later.
+    /// Returns a failure of a write that may have been applied.
     pub fn maybe_applied(reason: Reason) -> Failure {
         Failure { outcome: Outcome::MaybeApplied, ..Failure::not_applied(reason) }
     }
 
-    /// Returns the failure for a request that cannot be carried out; `what` says why.
+    /// Returns the failure for an invalid request.
     pub fn invalid(what: impl ToString) -> Failure {
         Failure::not_applied(Reason::Invalid(what.to_string()))
     }
@@ -253,22 +253,21 @@ impl std::error::Error for Failure {}
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// Too few nodes answered in time.
+    /// Too few nodes replied in time.
     Unavailable,
-    /// The replicas that answered have not seen all writes that the client's token covers.
+    /// The replicas that replied have not seen all writes that the client's token covers.
     Stale,
     /// This node has reached one of its limits, so it did no work for the request.
     Overloaded,
-    /// This node's event loop had stood still, and the node refuses requests that waited in its sockets in the
-    /// meantime.
+    /// This node's event loop stalled, and the node refuses the requests that were waiting in its sockets.
     Frozen,
     /// The request's deadline passed before the node began to work on it.
     TooLate,
     /// The key has as many siblings as its bucket allows; carries how many. The client must read the key, and send its
     /// write with the context from this read.
     TooManySiblings(u32),
-    /// The key's siblings together have as many bytes as its bucket allows; carries the number of siblings. Peers send
-    /// it as [`Reason::TooManySiblings`].
+    /// The key's siblings have reached their bucket's total size limit; carries the number of siblings. Peers send it as
+    /// [`Reason::TooManySiblings`].
     SiblingsTooLarge(u32),
     /// The bucket requires a context with every put and delete.
     ContextRequired,
@@ -284,27 +283,27 @@ pub enum Reason {
     OutOfMemory(String),
     /// The request asks for something that this cluster cannot do; the text says what.
     Invalid(String),
-    /// The key holds another type of value than the operation needs.
+    /// The key's value has the wrong type for the operation.
     WrongType,
-    /// An addition is impossible: the value is no integer, the sum overflows, or the counter is at a limit.
+    /// An addition failed: the value is not an integer, the sum overflows, or the counter is at a limit.
     NoSum(NoSum),
-    /// This node is no home of the key, or is shutting down.
+    /// This node is not a home of the key, or is shutting down.
     Unsuitable,
     /// The condition of a conditional write does not hold.
     Unexpected,
-    /// This node keeps as many hints for others as it may. The coordinator asks the next fallback.
+    /// This node's hint store is full. The coordinator tries the next fallback.
     HintsFull,
     /// The record has a void sibling: its incarnation is closed or frozen at a set without this write.
     Void,
-    /// The coordinator of a client's write used layouts that this replica no longer uses, so the replica did not take
-    /// the write. The coordinator learns the new layout and asks again.
+    /// The replica rejected a client's write because the coordinator used outdated layouts. The coordinator learns the new layout and
+    /// retries.
     StaleLayout,
     /// The only copy of the key is damaged. A client can write the key again.
     Damaged,
-    /// Too few answers prove that the key is missing. Carries how many others came from homes with incomplete copies,
+    /// Too few replies prove that the key is missing. Carries the number of other replies, which came from homes with incomplete replicas,
     /// whose "not found" proves nothing.
     Unproven(u32),
-    /// The key is locked, or this node is not its primary. The door then has the command run in a round.
+    /// The key is locked, or this node is not its primary. The door then runs the command in a round.
     Locked,
 }
 
@@ -337,10 +336,10 @@ impl Reason {
         }
     }
 
-    /// Returns the word for the reason in metrics, logs and answers.
+    /// Returns the reason's code in metrics, logs and responses.
     pub fn as_str(&self) -> &'static str {
         match self {
-            // These have one word, since clients react to them in the same way.
+            // These share one code, since clients handle them in the same way.
             Reason::Unavailable | Reason::Unproven(_) | Reason::Locked => "unavailable",
             Reason::Stale => "stale",
             Reason::Overloaded => "overloaded",

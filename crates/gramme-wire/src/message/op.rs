@@ -31,11 +31,10 @@ pub enum Op {
     /// Adds to a counter.
     Add {
         by: i64,
-        /// Whether the counter remembers the put's request id, so that a retry counts once.
+        /// Whether the counter remembers the put's request id, so that retries are deduplicated.
         named: bool,
         sets_ttl: bool,
-        /// The result, if the sender has computed it. A retry of an unnamed addition finds its first attempt only by
-        /// this number.
+        /// The result, if the sender has computed it. It is the only way for a retry of an unnamed addition to recognise its first attempt.
         expected_sum: Option<i64>,
     },
     /// Changes elements of a collection.
@@ -133,7 +132,7 @@ impl Op {
         if let Op::Edit { edits, .. } = self { Some(edits) } else { None }
     }
 
-    /// Returns the stamp that the write takes over from an earlier one. All other writes get a new stamp.
+    /// Returns the stamp that the write inherits from an earlier one. All other writes get a new stamp.
     pub fn kept_stamp(&self) -> Option<Stamp> {
         match self {
             Op::SetTtl { stamp, .. } | Op::Expire { stamp } => Some(*stamp),

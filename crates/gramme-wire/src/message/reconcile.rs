@@ -1,9 +1,9 @@
-//! The messages by which two nodes compare and exchange what they know of the cluster. The first messages are short. A
-//! node sends the next, longer one only if the last one showed a difference ([`gramme_core::gossip`]).
+//! Gossip messages, with which two nodes reconcile their cluster state. The exchange starts with a short digest, and goes on to longer
+//! messages only while they show a difference ([`gramme_core::gossip`]).
 
 use gramme_core::gossip::{Difference, Line, Sums};
 
-/// One message of such an exchange. `Entries` can also carry news outside an exchange.
+/// One message of a gossip exchange. `Entries` is also used on its own, to spread updates.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reconcile {
     /// A hash of everything that the sender knows. A node sends it to one random peer each second, and when a
@@ -24,8 +24,8 @@ pub enum Reconcile {
         /// A line for every entry in these parts.
         lines: Vec<Line>,
     },
-    /// The entries that the receiver lacks, and the names of those that the sender wants. A node sends this message in
-    /// answer to a listing, and in answer to another `Entries` that wants something. When a node learns something new,
-    /// it also sends this message to a few nodes at once, and then wants nothing.
+    /// The entries that the receiver lacks, and the names of those that the sender wants. It is the reply to a listing, or to another
+    /// `Entries` that wants something. A node that learns something new also pushes it to a few nodes immediately, without requesting
+    /// anything.
     Entries(Difference),
 }

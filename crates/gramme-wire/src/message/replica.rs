@@ -1,4 +1,4 @@
-//! What replicas tell each other about their copies: generations, digests, pages, roots.
+//! What replicas exchange about their data: generations, digests, pull pages and Merkle roots.
 
 use bytes::Bytes;
 use gramme_core::{Frontier, Key, PartitionId, Seen};
@@ -25,16 +25,16 @@ pub struct Digest {
     pub seen: u64,
 }
 
-/// A node's answer when it is asked for the time.
+/// A node's reply to a request for the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// The node's wall clock, in milliseconds since 1970.
+    /// The node's wall clock, in Unix milliseconds.
     pub wall_ms: u64,
-    /// Cluster time as the node knows it, if it was ever sure of it.
+    /// The node's estimate of cluster time, if it has ever been sure of it.
     pub agreed_ms: Option<u64>,
 }
 
-/// The receiver's answer to a [`Digest`]: how its own copy differs from the sender's.
+/// The reply to a [`Digest`]: how the receiver's replica differs from the sender's.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compared {
     pub partition: PartitionId,
@@ -45,16 +45,15 @@ pub struct Compared {
     pub difference: Option<Difference>,
 }
 
-/// The details that the receiver of a digest answers if the two homes differ.
+/// The details in the reply to a digest, if the two homes differ.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Difference {
     /// What the receiver has durably seen.
     pub seen: Seen,
-    /// [`gramme_core::closed::Closed::digest`] of the incarnations that the receiver knows to be closed. If the
-    /// sender has another digest, it tells the receiver which ones it knows.
+    /// [`gramme_core::closed::Closed::digest`] of the incarnations that the receiver knows to be closed. If the sender's digest differs, it
+    /// sends the receiver its own list.
     pub closed: u64,
-    /// What the sender of the digest once told the receiver about itself, if it ever did. If the sender has seen less
-    /// than that at present, it has lost data.
+    /// What the digest's sender reported about itself earlier, if anything. If it has now seen less than that, it has lost data.
     pub remembered: Option<Remembered>,
 }
 
@@ -80,23 +79,23 @@ pub enum PullOf {
 /// A page of a pull session: records in order of key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PullPage {
-    /// The number of the session. The asker repeats it to get the next page. If the session has expired, the sender
-    /// refuses, and the asker begins a new one.
+    /// The session's id, which the requester sends back to get the next page. If the session has expired, the sender refuses, and the
+    /// requester starts a new one.
     pub session: u64,
-    /// Whole records. They may include writes that the sender merged after the session had begun.
+    /// Complete records. They may include writes that the sender merged after the session started.
     pub pulled: Vec<Pulled>,
     /// The key after which the next page begins; `None` if this page is the last. A page may be empty without being the
     /// last.
     pub next: Option<Key>,
-    /// Only on the first page: what the sender had durably seen when the session began. The asker adds this to its own
-    /// seen clock only when it has merged every page.
+    /// Only on the first page: what the sender had durably seen when the session started. The requester adds this to its own seen clock
+    /// only after it has merged every page.
     pub sigma: Option<Box<Seen>>,
     /// The sender's reclaim frontier when the session began.
     pub frontier: Frontier,
     /// The generation of the sender's copy.
     pub generation: Generation,
-    /// How many records the sender could not read and has left out. If there are any, the asker does not know what
-    /// they would have shown, and adds nothing of `sigma` to its seen clock.
+    /// How many unreadable records the sender has skipped. If there are any, the requester may be missing writes, so it does not add
+    /// `sigma` to its seen clock.
     pub unreadable: u32,
 }
 
@@ -108,7 +107,7 @@ pub struct Pulled {
     pub record: Bytes,
 }
 
-/// The root of one partition's hash tree.
+/// The root of one partition's Merkle tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TreeRoot {
     pub partition: PartitionId,
