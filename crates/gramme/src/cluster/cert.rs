@@ -1,5 +1,5 @@
-//! `gramme cluster cert`: makes the certificates of nodes, renews them, and shows when each ends. It works on files
-//! alone and needs no running cluster.
+//! `gramme cluster cert`: issues and renews node certificates, and shows when they expire. It only works on files, and needs no running
+//! cluster.
 
 mod authority;
 mod files;
@@ -32,11 +32,11 @@ pub(super) struct Cert {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Make a key and a certificate for a node
+    /// Create a key and a certificate for a node
     Issue(Issue),
-    /// Replace certificates by new ones for the same hosts and keys
+    /// Replace certificates with new ones for the same hosts and keys
     Renew(Renew),
-    /// Show for which hosts certificates are valid, and when each ends
+    /// Show each certificate's hosts and expiry date
     List(List),
 }
 
@@ -54,26 +54,26 @@ struct Issue {
     /// Where to write the files
     #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
     out: PathBuf,
-    /// For how many days it is valid
+    /// How many days the certificate is valid
     #[arg(long, default_value_t = NODE_DAYS, value_parser = clap::value_parser!(u32).range(1..=36500))]
     days: u32,
 }
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster cert renew --ca shop/operator            all nodes beside shop/operator\n  gramme cluster cert renew --ca shop/operator shop/n1    one\n  gramme cluster cert renew --ca shop/operator --host db.example\n                                                          all, for a balancer's name too\n\nOnly node.pem changes: copy it to the node, which reads it without a restart."
+    after_help = "Examples:\n  gramme cluster cert renew --ca shop/operator            all nodes next to shop/operator\n  gramme cluster cert renew --ca shop/operator shop/n1    one\n  gramme cluster cert renew --ca shop/operator --host db.example\n                                                          all, adding a load balancer's name\n\nOnly node.pem changes: copy it to the node, which reads it without a restart."
 )]
 struct Renew {
     /// The directory with ca.pem and ca.key
     #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
     ca: PathBuf,
-    /// Directories with a node.pem [default: all beside the authority's]
+    /// Directories with a node.pem [default: all next to the --ca directory]
     #[arg(value_name = "DIR")]
     nodes: Vec<PathBuf>,
-    /// A further name or IP address by which clients reach these nodes, such as a balancer's; may be repeated
+    /// An additional name or IP address by which clients reach these nodes, such as a load balancer's; may be repeated
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
-    /// For how many days they are valid
+    /// How many days the certificates are valid
     #[arg(long, default_value_t = NODE_DAYS, value_parser = clap::value_parser!(u32).range(1..=36500))]
     days: u32,
 }
@@ -81,7 +81,7 @@ struct Renew {
 #[derive(Args)]
 #[command(after_help = "Example:\n  gramme cluster cert list shop")]
 struct List {
-    /// Certificate files, or directories that hold ca.pem, node.pem or directories with them
+    /// Certificate files, or directories with a ca.pem or node.pem in them or in a subdirectory
     #[arg(value_name = "PATH", default_value = ".")]
     paths: Vec<PathBuf>,
 }
@@ -158,7 +158,7 @@ impl List {
     }
 }
 
-/// Prints for which hosts these certificates are valid, and when they end.
+/// Prints the hosts and expiry dates of these certificates.
 fn show(paths: &[PathBuf], as_json: bool) -> Result<(), Failure> {
     let now = now()?;
     let all = paths.iter().map(|path| Shown::read(path)).collect::<Result<Vec<_>, _>>()?;
@@ -182,8 +182,8 @@ fn show(paths: &[PathBuf], as_json: bool) -> Result<(), Failure> {
     print_line(&lines(&table))
 }
 
-/// Returns the hosts for which the certificates of all nodes are valid, such as a balancer's name. `own` are hosts of
-/// single nodes, which it leaves out.
+/// Returns the hosts that all node certificates share, such as a load balancer's name, except for those in `own`, which belong to
+/// individual nodes.
 pub(crate) fn shared_hosts(ca: &Path, own: &[&str]) -> Vec<String> {
     // Ignores errors: without the other nodes' files there is nothing to share.
     let nodes = beside(ca).unwrap_or_default();
@@ -194,7 +194,7 @@ pub(crate) fn shared_hosts(ca: &Path, own: &[&str]) -> Vec<String> {
     shared
 }
 
-/// Returns all hosts of both lists, each once.
+/// Returns the union of both lists, in order.
 pub(crate) fn joined(hosts: &[String], more: &[String]) -> Vec<String> {
     let mut all = hosts.to_vec();
     for host in more {
@@ -205,20 +205,20 @@ pub(crate) fn joined(hosts: &[String], more: &[String]) -> Vec<String> {
     all
 }
 
-/// Refuses a `--host` that no certificate can name.
+/// Rejects a `--host` that is not valid in a certificate.
 pub(crate) fn check_hosts(hosts: &[String]) -> Result<(), Failure> {
     match hosts.iter().find(|host| !is_host(host)) {
         None => Ok(()),
         Some(bad) => Err(Failure::usage(format!(
-            "--host {bad:?} is no host: write an IP address or a name, without a port"
+            "--host {bad:?} is not a host: write an IP address or a name, without a port"
         ))),
     }
 }
 
-/// Returns the directories beside that of the authority which hold the certificate of a node.
+/// Returns the directories next to the CA's that contain a node certificate.
 fn beside(ca: &Path) -> Result<Vec<PathBuf>, Failure> {
     let whole = ca.canonicalize().map_err(|e| Failure::io("cannot find", ca, &e))?;
-    // The path as it was written is shorter, and can be typed again.
+    // Prefer the path as given: it is shorter, and easier to reuse in a command.
     let written = ca.parent().filter(|_| ca.file_name().is_some());
     let parent = match written {
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
@@ -238,7 +238,7 @@ fn beside(ca: &Path) -> Result<Vec<PathBuf>, Failure> {
 
 fn certificates_in(directory: &Path) -> Vec<PathBuf> {
     let known = [NODE_CERT, CA_CERT].map(|name| directory.join(name));
-    // The ca.pem beside a node.pem is a copy of the authority's.
+    // A ca.pem next to a node.pem is only a copy of the CA's.
     known.into_iter().find(|path| path.exists()).into_iter().collect()
 }
 
@@ -258,8 +258,7 @@ pub(crate) fn is_host(host: &str) -> bool {
     host.parse::<std::net::IpAddr>().is_ok() || name.len() <= 253 && name.split('.').all(is_part)
 }
 
-/// Returns a host as certificates name it: in lower case, and without the dot with which people end a name to spare
-/// resolvers a search.
+/// Returns a host as it appears in certificates: in lower case, and without the trailing dot of a fully qualified name.
 pub(crate) fn plain_host(host: &str) -> String {
     match host.parse::<std::net::IpAddr>() {
         Ok(ip) => ip.to_string(),
@@ -267,7 +266,7 @@ pub(crate) fn plain_host(host: &str) -> String {
     }
 }
 
-/// Returns the host as `scp` and URLs want it: IPv6 addresses stand in brackets.
+/// Formats a host for `scp` and URLs, which need IPv6 addresses in brackets.
 pub(crate) fn for_scp(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }

@@ -1,8 +1,6 @@
-//! `gramme cluster commit` and `force-commit`: commit the plan with a given hash. Its layouts are then the next ones
-//! of the cluster.
+//! `gramme cluster commit` and `force-commit`: commit the plan with a given hash, which makes its layouts the cluster's next ones.
 //!
-//! The first digits of a hash are enough. They must match the present plan: if the plan has changed since the user saw
-//! it, the commit is refused.
+//! A prefix of the hash is enough. It must match the current plan, so the commit is refused if the plan has changed since the user saw it.
 
 use super::follow::Follow;
 use super::history::numbered;
@@ -21,7 +19,7 @@ use serde_json::Value as Json;
 pub(super) struct Commit {
     /// The hash of the plan, or at least its first 8 digits
     hash: String,
-    /// Wait until all nodes have moved to the committed layouts, and removed nodes have handed over what they had
+    /// Wait until all nodes have moved to the committed layouts, and removed nodes have handed over their data
     #[arg(long)]
     wait: bool,
     /// Print the committed layouts as JSON
@@ -33,7 +31,7 @@ pub(super) struct Commit {
 
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  gramme cluster force-commit 8f3c01d2 --yes-majority-is-lost\n\nFor a cluster that has lost a majority of its members for good, and can agree on nothing any more.\nStage what was lost with `gramme cluster leave NODE --lost` first."
+    after_help = "Example:\n  gramme cluster force-commit 8f3c01d2 --yes-majority-is-lost\n\nFor a cluster that has permanently lost a majority of its members, and can no longer reach consensus.\nStage the lost members with `gramme cluster leave NODE --lost` first."
 )]
 pub(super) struct ForceCommit {
     /// The hash of the plan, or at least its first 8 digits
@@ -61,7 +59,7 @@ impl ForceCommit {
     pub(super) fn run(self) -> Result<(), Failure> {
         if !self.yes_majority_is_lost {
             return Err(Failure::usage(
-                "a forced commit asks nobody and begins a lineage that fences the old one, so two halves of a cluster that both live would part for good: if a majority of the members will never come back, add --yes-majority-is-lost",
+                "a forced commit skips consensus and starts a lineage that fences the old one, so if both halves of the cluster are alive they split permanently: if a majority of the members will never come back, add --yes-majority-is-lost",
             ));
         }
         commit(&self.nodes, &self.hash, Manner { force: true, wait: self.wait, json: self.json })
@@ -86,8 +84,8 @@ fn commit(nodes: &Nodes, digits: &str, manner: Manner) -> Result<(), Failure> {
     })
 }
 
-/// Returns the error of a failed commit. If the node failed in the middle, it may have committed the plan, or left it
-/// to the next proposer.
+/// Converts the error of a failed commit. If the node failed midway, it may have committed the plan, or left it for the next proposer to
+/// commit.
 fn uncommitted(why: Error) -> Failure {
     if why.outcome() == Outcome::NotApplied {
         return why.into();
@@ -127,11 +125,11 @@ fn check(digits: &str) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "{digits:?} is no hash of a plan: write at least the first {DIGITS_MIN} of the {DIGITS_MAX} hexadecimal digits that `gramme cluster plan` shows"
+        "{digits:?} is not a plan hash: write at least the first {DIGITS_MIN} of the {DIGITS_MAX} hexadecimal digits that `gramme cluster plan` shows"
     )))
 }
 
-/// Returns the whole hash of a plan, if it begins with these digits.
+/// Returns the plan's full hash, if it starts with this prefix.
 fn whole<'p>(digits: &str, plan: &'p Json) -> Result<&'p str, Failure> {
     let hash = plan["hash"].as_str().unwrap_or_default();
     if hash.starts_with(&digits.to_ascii_lowercase()) {
@@ -142,7 +140,7 @@ fn whole<'p>(digits: &str, plan: &'p Json) -> Result<&'p str, Failure> {
     )))
 }
 
-/// Refuses a plan that was committed already.
+/// Rejects a plan that has already been committed.
 fn is_new(digits: &str, history: &Json) -> Result<(), Failure> {
     let digits = digits.to_ascii_lowercase();
     let is_it =

@@ -1,5 +1,5 @@
-//! Follows a change of the ring to its end, by asking all nodes again and again. Nodes that do not answer are left out;
-//! the other nodes know whether the change must wait for them.
+//! Polls all nodes until a ring change is complete. Nodes that do not respond are skipped: the others know whether the change has to wait
+//! for them.
 
 use crate::ops::ring_change::{arrived, coming, course, names};
 use crate::ops::status::word;
@@ -9,10 +9,10 @@ use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The lineage and the version of a layout, in the order in which layouts follow each other.
+/// A layout's lineage and version. The tuples sort in layout order.
 pub(crate) type Number = (u64, u64);
 
-/// The progress of one change.
+/// Tracks the progress of one ring change.
 pub(super) struct Follow {
     /// The committed layouts, in order.
     versions: Vec<Number>,
@@ -20,13 +20,13 @@ pub(super) struct Follow {
 }
 
 impl Follow {
-    /// Begins to follow a change. With `quiet` nothing is printed.
+    /// Starts tracking a change. With `quiet`, nothing is printed.
     pub(super) fn begin(committed: &Json, quiet: bool) -> Follow {
         let versions = committed["layouts"].as_array().into_iter().flatten().map(number).collect();
         Follow { versions, steps: Steps::begin(WHOLE, quiet) }
     }
 
-    /// Waits until all members read by the last layout, and the removed nodes have handed over what they had.
+    /// Waits until all members read from the last layout, and the removed nodes have handed over their data.
     pub(super) async fn until_done(mut self, client: &Client) -> Ended {
         let mut silent_for = 0;
         loop {
@@ -57,20 +57,20 @@ impl Follow {
     }
 }
 
-/// After so many looks in a row, a removed node that gives no answer is not waited for any more.
+/// Stop waiting for a removed node once it has not responded to this many polls in a row.
 const SILENT_LOOKS: u32 = 10;
 
-/// What a change came to.
+/// The result of a ring change.
 pub(super) struct Ended {
     pub(super) took: Duration,
     /// Removed nodes that have handed over everything.
     pub(super) gone: Vec<String>,
-    /// Removed nodes that do not answer, and may still have something to hand over.
+    /// Removed nodes that do not respond, and may still have data to hand over.
     pub(super) silent: Vec<String>,
 }
 
 impl Ended {
-    /// Says how long the change took, and which machines may be stopped.
+    /// Describes how long the change took, and which machines can be stopped.
     pub(super) fn sentences(&self) -> String {
         let mut text = format!("done after {:.1} s", self.took.as_secs_f64());
         for name in &self.gone {
@@ -85,14 +85,14 @@ impl Ended {
     }
 }
 
-/// Returns the removed nodes that still hand over what they have: those that answer, and those that do not.
+/// Returns the removed nodes that are still handing over data: those that respond, and those that do not.
 fn leaving(layouts: &[Json]) -> (Vec<String>, Vec<String>) {
     let members = layouts.iter().filter(|layout| layout["is_member"] == true);
     let all: BTreeSet<String> = members.flat_map(|layout| names(&layout["leaving"])).collect();
     all.into_iter().partition(|name| layouts.iter().any(|layout| layout["name"] == name.as_str()))
 }
 
-/// Whether all members that answer read by the layout `last` or a later one, and wait for no node.
+/// Returns whether all responding members read from layout `last` or a later one, and are not waiting for any node.
 pub(crate) fn is_done(layouts: &[Json], last: Number) -> bool {
     let is_there = |layout: &&Json| {
         layout["changing"] == false && layout["waiting"] == 0 && number(&layout["reads"]) >= last
@@ -101,7 +101,7 @@ pub(crate) fn is_done(layouts: &[Json], last: Number) -> bool {
     members.peek().is_some() && members.all(|layout| is_there(&layout))
 }
 
-/// Returns the progress of all members together, from 0 to [`WHOLE`]. Receiving data is nearly all of the work.
+/// Returns the combined progress of all members, from 0 to [`PROGRESS_MAX`]. Receiving data is nearly all of the work.
 fn way(layouts: &[Json], transfers: &[Json], versions: &[Number]) -> u64 {
     let (mut gone, mut all) = (0.0, 0.0);
     for layout in layouts.iter().filter(|layout| layout["is_member"] == true) {
@@ -116,7 +116,7 @@ fn way(layouts: &[Json], transfers: &[Json], versions: &[Number]) -> u64 {
     if all > 0.0 { (gone / all * WHOLE as f64) as u64 } else { 0 }
 }
 
-/// Returns how far a node has come with one layout, from 0 to 1.
+/// Returns one node's progress towards one layout, from 0 to 1.
 fn part(said: &Json, transfers: Option<&Json>, version: Number) -> f64 {
     let has = |step: &str| number(&said[step]) >= version;
     if has("reads") {
@@ -137,7 +137,6 @@ pub(crate) fn number(decree: &Json) -> Number {
 }
 
 const WHOLE: u64 = 1000;
-/// The time between two requests to the nodes.
 const LOOK: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
@@ -156,7 +155,7 @@ mod tests {
         })
     }
 
-    /// An operator stops a machine when he reads "done".
+    /// Operators stop a machine as soon as they read "done".
     #[test]
     fn a_removed_node_is_waited_for_until_it_has_handed_over_what_it_has() {
         let member = |leaving: Json| json!({ "name": "n2", "is_member": true, "leaving": leaving });

@@ -1,4 +1,4 @@
-//! `gramme cluster history`: shows all layouts so far.
+//! `gramme cluster history`: lists all committed layouts.
 
 use crate::ops::status::word;
 use crate::support::failure::Failure;

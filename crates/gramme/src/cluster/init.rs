@@ -1,8 +1,8 @@
-//! `gramme cluster init`: makes one directory for each node, to be copied to the node's machine, and one that stays
-//! with the operator. It never overwrites anything.
+//! `gramme cluster init`: creates a directory for each node, to be copied to its machine, and one that the operator keeps. It never
+//! overwrites anything.
 //!
-//! If other machines can reach a node, its directory holds all that it needs to be safe: certificates, a token, and
-//! settings that demand both. A cluster on loopback addresses needs neither.
+//! If other machines can reach a node, its directory has everything needed to secure it: certificates, a token, and settings that require
+//! both. A cluster on loopback addresses needs neither.
 
 mod directory;
 mod list;
@@ -27,23 +27,23 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # what fails together; \"default\" if left out\n  weight = 1                   # its share, relative to the others; 1 if left out"
+    after_help = "Examples:\n  gramme cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --out shop\n  gramme cluster init --add 10.0.0.4 --out shop\n  gramme cluster init --nodes nodes.toml --host db.example --out shop\n\nnodes.toml:\n  [[node]]\n  name = \"n1\"\n  address = \"10.0.0.1:7402\"    # where the other nodes reach it\n  http = \"10.0.0.1:7400\"       # where clients reach it\n  zone = \"rack-a\"              # its failure domain; \"default\" if left out\n  weight = 1                   # its share, relative to the others; 1 if left out"
 )]
 pub(super) struct Init {
-    /// The machines, each by an IP address or name at which the others reach it. Their nodes are n1, n2 and so on, on
-    /// ports 7400 to 7402
+    /// The machines, as IP addresses or names at which they reach each other. Their nodes are named n1, n2 and so on, and use ports 7400 to
+    /// 7402
     #[arg(value_name = "HOST", required_unless_present = "nodes", conflicts_with = "nodes")]
     hosts: Vec<String>,
-    /// A list of nodes in TOML, for other names, ports and zones
+    /// A TOML file that lists the nodes, for custom names, ports and zones
     #[arg(long, value_name = "FILE")]
     nodes: Option<PathBuf>,
-    /// A further name or IP address by which clients reach all nodes, such as a balancer's; may be repeated
+    /// An additional name or IP address by which clients reach all nodes, such as a load balancer's; may be repeated
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
     /// Add nodes to the cluster in --out: they ask to join when they start
     #[arg(long, conflicts_with_all = ["n", "partitions"])]
     add: bool,
-    /// How many copies of each key there are; cannot be changed later
+    /// The replication factor: the number of copies of each key; cannot be changed later
     #[arg(long, default_value_t = 3)]
     n: usize,
     /// How many partitions the ring has, a power of two; cannot be changed later
@@ -109,8 +109,8 @@ impl Init {
         print_line(&steps::to_start(&self.out, &listed))
     }
 
-    /// Writes the directories of further nodes. They become members as any node does: they ask, and an administrator
-    /// commits it.
+    /// Writes the directories of additional nodes. They become members in the usual way: they ask to join, and an administrator commits the
+    /// change.
     fn add_nodes(&self) -> Result<(), Failure> {
         let operator = Operator::load(&self.out.join(OPERATOR))?;
         let file = &operator.file;
@@ -148,7 +148,7 @@ impl Init {
         print_line(&steps::to_join(&self.out, &listed))
     }
 
-    /// Returns the nodes that the user named. `taken` are names that new nodes cannot have.
+    /// Returns the nodes that the user specified. Generated names skip those in `taken`.
     fn listed(&self, taken: &[String]) -> Result<Vec<Listed>, Failure> {
         match &self.nodes {
             Some(file) => read_list(file),
@@ -167,7 +167,7 @@ impl Init {
         Directory { path: self.out.join(&node.name), node, id, file, seeds, hosts }
     }
 
-    /// Fails if a directory that is to be written exists already.
+    /// Fails if any directory to be written already exists.
     fn refuse_taken(&self, listed: &[Listed], with_operator: bool) -> Result<(), Failure> {
         let operator = with_operator.then(|| self.out.join(OPERATOR));
         let nodes = listed.iter().map(|node| self.out.join(&node.name));

@@ -1,4 +1,4 @@
-//! `gramme cluster plan`: shows on one screen what a commit of the staged changes would do.
+//! `gramme cluster plan`: summarizes what committing the staged changes would do.
 
 use crate::ops::status::word;
 use crate::support::failure::Failure;
@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  gramme cluster plan\n\nEvery node makes the same plan of the same staged changes. Bytes and time are estimates."
+    after_help = "Example:\n  gramme cluster plan\n\nEvery node computes the same plan from the same staged changes. Bytes and time are estimates."
 )]
 pub(super) struct Plan {
     /// Print as JSON
@@ -75,7 +75,7 @@ fn cost(plan: &Json) -> String {
     let all = number(&plan["n"]) * number(&plan["partitions"]);
     let moved = format!("{} of {} copies of partitions move", grouped(replicas), grouped(all));
     let Some(size) = estimate["bytes"].as_u64() else {
-        return format!("{moved}; the asked node has nothing by which it could tell how many bytes");
+        return format!("{moved}; the queried node has no data from which to estimate the size");
     };
     let time = match estimate["seconds"].as_u64() {
         Some(seconds) => {
@@ -149,7 +149,7 @@ mod tests {
     fn what_cannot_be_estimated_is_not() {
         let mut plan = plan();
         plan["estimate"] = json!({ "bytes": null, "bytes_per_s": 0, "seconds": null });
-        assert!(cost(&plan).ends_with("the asked node has nothing by which it could tell how many bytes"));
+        assert!(cost(&plan).ends_with("the queried node has no data from which to estimate the size"));
         plan["estimate"]["bytes"] = 1024.into();
         assert_eq!(
             cost(&plan),

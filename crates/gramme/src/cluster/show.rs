@@ -1,4 +1,4 @@
-//! `gramme cluster show`: prints what is in a cluster file.
+//! `gramme cluster show`: prints the contents of a cluster file.
 
 use crate::support::failure::Failure;
 use crate::support::output::{counted, lines, print_json, print_line, table};

@@ -1,5 +1,5 @@
-//! The authority of a cluster: a key and the certificate that nodes and clients trust. It signs the certificates of the
-//! nodes, and stays with the operator.
+//! A cluster's certificate authority (CA): a key, and the certificate that nodes and clients trust. It signs the node certificates, and
+//! stays with the operator.
 
 use super::files::{Secrecy, write_new};
 use super::shown::Shown;
@@ -12,17 +12,17 @@ use rcgen::{
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// An authority that can sign.
+/// A CA with its private key.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// Its certificate, in PEM.
     pem: String,
-    /// When its certificate ends, in seconds since 1970.
+    /// When its certificate expires, in Unix seconds.
     until: u64,
 }
 
 impl Authority {
-    /// Makes a new authority, and writes `ca.pem` and `ca.key` into the directory. Neither may exist.
+    /// Creates a CA, and writes `ca.pem` and `ca.key` to the directory. Fails if either exists.
     pub(crate) fn create(directory: &Path, name: &str) -> Result<Authority, Failure> {
         let mut params = authority_params(name);
         params.serial_number = Some(fresh_serial()?);
@@ -35,7 +35,7 @@ impl Authority {
         Authority::load(directory)
     }
 
-    /// Reads `ca.pem` and `ca.key` of a directory.
+    /// Reads `ca.pem` and `ca.key` from a directory.
     pub(crate) fn load(directory: &Path) -> Result<Authority, Failure> {
         let (cert, key) = (directory.join(CA_CERT), directory.join(CA_KEY));
         let (pem, key_pem) = (text(&cert)?, text(&key)?);
@@ -59,8 +59,8 @@ impl Authority {
         Ok(Authority { issuer, pem, until: shown.until })
     }
 
-    /// Makes a key and a certificate for these hosts, and writes `node.key`, `node.pem` and `ca.pem` into the
-    /// directory. Fails if there is a key or a certificate already.
+    /// Creates a key and a certificate for these hosts, and writes `node.key`, `node.pem` and `ca.pem` to the directory. Fails if the key
+    /// or the certificate already exists.
     pub(crate) fn issue(&self, directory: &Path, hosts: &[String], days: u32) -> Result<(), Failure> {
         let paths = [NODE_KEY, NODE_CERT].map(|name| directory.join(name));
         refuse_existing(&paths)?;
@@ -76,7 +76,7 @@ impl Authority {
         }
     }
 
-    /// Returns a certificate for this public key, in PEM. It does not outlast the authority.
+    /// Returns a PEM certificate for this public key. It expires no later than the CA.
     pub(crate) fn sign(
         &self,
         key: &impl PublicKeyData,
@@ -86,12 +86,12 @@ impl Authority {
         let now = now()?;
         if now >= self.until {
             return Err(Failure::failed(format!(
-                "the authority ended at {}: make a new one, and give every node both in its ca.pem before any gets a certificate of the new one",
+                "the CA expired at {}: create a new one, and put both in every node's ca.pem before you install certificates from the new one",
                 gramme_server::time::iso(self.until * 1000)
             )));
         }
         let hosts = hosts.iter().fold(Vec::new(), |all, host| joined(&all, &[plain_host(host)]));
-        let unfit = format!("{} cannot stand in a certificate", hosts.join(", "));
+        let unfit = format!("{} cannot be used in a certificate", hosts.join(", "));
         let mut params = CertificateParams::new(hosts).map_err(|_| Failure::usage(unfit))?;
         let until = self.until.min(now + u64::from(days) * DAY);
         params.serial_number = Some(fresh_serial()?);
@@ -106,19 +106,19 @@ impl Authority {
     }
 }
 
-/// Returns a random serial number. Each certificate of an authority needs another one, also those for the same key:
-/// browsers refuse a second certificate with the number of the first.
+/// Returns a random serial number. Every certificate from a CA needs its own, even for the same key: browsers reject a certificate that
+/// reuses a serial number.
 fn fresh_serial() -> Result<SerialNumber, Failure> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|e| {
         Failure::failed(format!("no certificate could be made: the system gives no randomness ({e})"))
     })?;
-    // It must be a positive number, and always as long.
+    // Keep it positive and of fixed length.
     random[0] = random[0] & 0x7f | 0x40;
     Ok(SerialNumber::from_slice(&random))
 }
 
-/// Returns what every authority's certificate has, and what the certificates that it signs say of it.
+/// Returns the CA's parameters, both for its own certificate and for signing others.
 fn authority_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = named(name);
@@ -132,8 +132,7 @@ fn with_this_machine(hosts: &[String]) -> Vec<String> {
     joined(hosts, &["localhost", "127.0.0.1"].map(str::to_owned))
 }
 
-/// Makes a certificate valid until this time, in seconds since 1970. It begins a day ago, for machines whose clocks are
-/// behind.
+/// Sets the validity period, in Unix seconds. It starts a day ago, to allow for machines whose clocks are behind.
 fn set_life(params: &mut CertificateParams, now: u64, until: u64) {
     let begin = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = begin + Duration::from_secs(now.saturating_sub(DAY));
@@ -150,7 +149,7 @@ pub(super) fn now() -> Result<u64, Failure> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map(|since| since.as_secs()).map_err(|_| {
         Failure::failed(
-            "this machine's clock stands before 1970: set it, since certificates have a beginning",
+            "this machine's clock is set before 1970: correct it, because certificates need a start date",
         )
     })
 }
@@ -177,7 +176,7 @@ pub(crate) const CA_CERT: &str = "ca.pem";
 pub(crate) const CA_KEY: &str = "ca.key";
 pub(crate) const NODE_CERT: &str = "node.pem";
 pub(crate) const NODE_KEY: &str = "node.key";
-/// Nodes warn two weeks before their certificate ends. Some systems refuse certificates that live longer than 825 days.
+/// Nodes warn two weeks before their certificate expires. Some systems reject certificates that are valid for more than 825 days.
 pub(crate) const NODE_DAYS: u32 = 730;
 const AUTHORITY_DAYS: u64 = 3650;
 pub(super) const DAY: u64 = 24 * 60 * 60;

@@ -1,4 +1,4 @@
-//! Writes files that must not be lost or seen by others.
+//! Writes keys and certificates durably, and with the right file permissions.
 
 use crate::support::failure::Failure;
 use std::fs::{File, OpenOptions};
@@ -14,7 +14,7 @@ pub(crate) enum Secrecy {
     OwnerOnly,
 }
 
-/// Writes a new file. It fails if there is one already.
+/// Writes a new file. Fails if it already exists.
 pub(crate) fn write_new(path: &Path, bytes: &[u8], secrecy: Secrecy) -> Result<(), Failure> {
     let mode = if secrecy == Secrecy::OwnerOnly { 0o600 } else { 0o644 };
     let written = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
@@ -27,7 +27,7 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8], secrecy: Secrecy) -> Result<(
     })
 }
 
-/// Replaces a file that everybody may read. A reader finds either the old or the new bytes.
+/// Atomically replaces a world-readable file.
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");

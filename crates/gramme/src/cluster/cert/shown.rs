@@ -1,5 +1,5 @@
-//! What is written in a certificate: for which hosts it is valid, until when, whose it is, and its public key.
-//! [RFC 5280](https://www.rfc-editor.org/rfc/rfc5280#section-4.1) has the structure.
+//! Parses the certificate fields that the commands need: hosts, expiry, subject and public key. [RFC
+//! 5280](https://www.rfc-editor.org/rfc/rfc5280#section-4.1) defines the structure.
 
 use crate::support::failure::Failure;
 use rcgen::{PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm};
@@ -10,15 +10,15 @@ use std::path::Path;
 use yasna::tags::{TAG_GENERALIZEDTIME, TAG_UTF8STRING};
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, BERReaderSeq, Tag};
 
-/// The first certificate of a file.
+/// The fields of the first certificate in a file.
 pub(super) struct Shown {
     /// The host names and addresses for which it is valid.
     pub(super) hosts: Vec<String>,
     /// Its serial number, in hexadecimal.
     pub(super) serial: String,
-    /// When it ends, in seconds since 1970.
+    /// When it expires, in Unix seconds.
     pub(super) until: u64,
-    /// The common name, if its owner has no other name.
+    /// The common name, if the subject consists of nothing else.
     pub(super) common_name: Option<String>,
     /// Its public key, in DER.
     key_info: Vec<u8>,
@@ -44,17 +44,17 @@ impl Shown {
         Shown::of(&cert).map_err(|e| unfit(e.to_string()))
     }
 
-    /// Reads a certificate in DER.
+    /// Parses a DER certificate.
     fn of(der: &[u8]) -> ASN1Result<Shown> {
         yasna::parse_der(der, read_certificate)
     }
 
-    /// Returns whether this is the certificate of the key.
+    /// Returns whether the certificate is for this key.
     pub(super) fn is_of(&self, key: &impl PublicKeyData) -> bool {
         self.key_info == key.subject_public_key_info()
     }
 
-    /// Returns the public key, or `None` if it is of a kind that Gramme does not make.
+    /// Returns the public key, or `None` if it is of a type that Gramme does not generate.
     pub(super) fn public_key(&self) -> Option<PublicKey> {
         let bits = yasna::parse_der(&self.key_info, |info| {
             info.read_sequence(|info| {
@@ -69,7 +69,7 @@ impl Shown {
 fn read_certificate(cert: BERReader<'_, '_>) -> ASN1Result<Shown> {
     cert.read_sequence(|cert| {
         let shown = cert.next().read_sequence(read_contents)?;
-        // The signature: nodes and clients check it.
+        // Skip the signature: nodes and clients verify it.
         cert.next().read_der()?;
         cert.next().read_der()?;
         Ok(shown)
@@ -104,7 +104,7 @@ fn read_contents(contents: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Shown> {
     Ok(Shown { hosts, serial, until, common_name, key_info })
 }
 
-/// Reads a time, which is written in one of two ways.
+/// Reads a GeneralizedTime or a UTCTime.
 fn read_time(time: BERReader<'_, '_>) -> ASN1Result<u64> {
     let seconds = if time.lookahead_tag()? == TAG_GENERALIZEDTIME {
         time.read_generalized_time()?.datetime().unix_timestamp()
@@ -138,7 +138,7 @@ fn read_name(name: &[u8]) -> Option<String> {
     }
 }
 
-/// Adds the hosts to `hosts` if this extension has them.
+/// Appends to `hosts` if this is the Subject Alternative Name extension.
 fn read_extension(extension: &mut BERReaderSeq<'_, '_>, hosts: &mut Vec<String>) -> ASN1Result<()> {
     let kind = extension.next().read_oid()?;
     extension.read_default(false, |critical| critical.read_bool())?;
@@ -190,7 +190,7 @@ mod tests {
         Samples::of(&valid).damage(|input| Shown::of(input).is_ok_and(|shown| shown.public_key().is_some()));
     }
 
-    /// The certificate of `n1`. It is not made anew, so that the damage is the same each time.
+    /// The certificate of `n1`. It is fixed, so that the test corrupts the same bytes every time.
     const CERTIFICATE: &str = "\
         MIIBjzCCATSgAwIBAgIUCjR5XIzbNA5GcjBIhqwM4yBGmeUwCgYIKoZIzj0EAwIwDTELMAkGA1UEAwwCbjEwIBcNMjYxMjIy\
         MDMxMTQ2WhgPMjEyNjExMjgwMzExNDZaMA0xCzAJBgNVBAMMAm4xMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEcNyl3jTM\

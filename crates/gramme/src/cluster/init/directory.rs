@@ -1,4 +1,4 @@
-//! The directory of one node: its settings and all files that they name.
+//! Writes a node's directory: its settings, and all the files that they refer to.
 
 use super::list::{Listed, host_of, port_of};
 use super::operator::{Operator, TOKEN};
@@ -9,15 +9,15 @@ use gramme_core::NodeId;
 use gramme_server::cluster_file::ClusterFile;
 use std::path::PathBuf;
 
-/// What is needed to write the directory.
+/// The inputs for one node's directory.
 pub(super) struct Directory<'a> {
     pub(super) path: PathBuf,
     pub(super) node: &'a Listed,
     pub(super) id: NodeId,
     pub(super) file: &'a ClusterFile,
-    /// Whom a node asks that is to join; empty for the first members.
+    /// The addresses that a joining node dials. Empty for the first members.
     pub(super) seeds: &'a [String],
-    /// By which names clients reach every node, besides its own.
+    /// Additional names by which clients reach every node.
     pub(super) hosts: &'a [String],
 }
 
@@ -49,7 +49,7 @@ impl Directory<'_> {
         format!(
             "{header}[node]\nid = \"{id}\"\n\n[cluster]\nfile = \"{CLUSTER_FILE}\"\n\n[storage]\ndata_dir = \"data\"\n\n\
              [listen]\nhttp = \"{http}\"\nresp = \"{resp}\"\npeer = \"{peer}\"\n\n\
-             # Doors that other machines can reach need a lock: a token for clients, TLS between nodes.\n\
+             # Listeners that other machines can reach must be secured: a token for clients, TLS between nodes.\n\
              # [security]\n# token_file = \"token\"\n\n\
              # [tls]\n# cert = \"node.pem\"\n# key = \"node.key\"\n# ca = \"ca.pem\"\n",
             header = self.header(),
@@ -81,19 +81,18 @@ impl Directory<'_> {
             text += &format!("advertise = \"{}\"\n", node.address);
         }
         text += &format!(
-            "\n# Clients use TLS, and show the token or that of a user. Health checks (/livez and /readyz) need neither.\n\
+            "\n# Clients use TLS, and present this token or a user's. Health checks (/livez and /readyz) need neither.\n\
              [security]\ntoken_file = \"{TOKEN}\"\n\n\
              [tls]\ncert = \"{NODE_CERT}\"\nkey = \"{NODE_KEY}\"\nca = \"{CA_CERT}\"\nclients = \"required\"\n\n\
-             # A node that is asked to stop serves on for so long, while balancers send clients elsewhere.\n\
+             # After a stop signal, keep serving for this long, while load balancers move clients away.\n\
              [server]\ndrain_seconds = {DRAIN_SECONDS}\n"
         );
         text
     }
 }
 
-/// Returns where to listen for connections to this address. On many systems a machine's own name means 127.0.1.1, which
-/// no other machine reaches. So a node that is known by name listens at all addresses, of IPv4 and of IPv6: the name may
-/// mean either.
+/// Returns the listen address for an advertised address. On many systems the machine's own name resolves to 127.0.1.1, which no other
+/// machine can reach. So a node that is known by name listens on all addresses, both IPv4 and IPv6, because the name may resolve to either.
 fn listening(address: &str) -> String {
     match host_of(address).parse::<std::net::IpAddr>() {
         Ok(_) => address.to_owned(),
@@ -106,9 +105,9 @@ fn quoted(text: &str) -> String {
     toml::Value::from(text).to_string()
 }
 
-/// The service, as the package for Debian installs it too.
+/// The systemd unit, which the Debian package also installs.
 const UNIT: &str = include_str!("../../../../../deploy/systemd/gramme.service");
 /// Where the service keeps data: its `StateDirectory`.
 const DATA: &str = "/var/lib/gramme";
-/// A little longer than balancers need that look every two or three seconds and believe the third answer.
+/// Slightly longer than a load balancer needs if it checks every two or three seconds, and acts on the third failure.
 const DRAIN_SECONDS: u64 = 10;

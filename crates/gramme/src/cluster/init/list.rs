@@ -1,4 +1,4 @@
-//! The nodes for which `gramme cluster init` writes directories: from a file, or from hosts alone.
+//! The list of nodes for `gramme cluster init`, read from a file or derived from the hosts on the command line.
 
 use super::{OPERATOR, fresh_id};
 use crate::cluster::cert::{for_scp, is_host, plain_host};
@@ -40,13 +40,13 @@ pub(super) fn read_list(path: &Path) -> Result<Vec<Listed>, Failure> {
     Ok(list.node)
 }
 
-/// Returns a node for each host. Their names are n1, n2 and so on, without those that are taken.
+/// Returns a node for each host, named n1, n2 and so on, skipping the names in `taken`.
 pub(super) fn from_hosts(hosts: &[String], taken: &[String]) -> Result<Vec<Listed>, Failure> {
     let names = (1..).map(|number| format!("n{number}")).filter(|name| !taken.contains(name));
     let node = |(at, (host, name)): (usize, (&String, String))| {
         if !is_host(host) {
             return Err(Failure::usage(format!(
-                "{host:?} is no host: write an IP address or a name, without a port; --nodes FILE takes other ports"
+                "{host:?} is not a host: write an IP address or a name, without a port; --nodes FILE takes other ports"
             )));
         }
         let host = &plain_host(host);
@@ -99,7 +99,7 @@ impl Listed {
         Ok(())
     }
 
-    /// Checks what a node needs that other machines can reach.
+    /// The additional checks for a node that other machines can reach.
     fn check_safe(&self) -> Result<(), Failure> {
         if self.name == OPERATOR {
             return Err(Failure::usage(format!(
@@ -131,7 +131,7 @@ impl Listed {
         host_of(&self.address)
     }
 
-    /// Returns all hosts by which nodes and clients reach the node, first the one of other nodes.
+    /// Returns all hosts by which peers and clients reach the node. The one for peers comes first.
     pub(super) fn hosts(&self) -> Vec<String> {
         let resp = self.resp();
         let mut hosts: Vec<String> = vec![self.host().to_owned()];
@@ -153,8 +153,7 @@ impl Listed {
     }
 }
 
-/// Refuses nodes that the others cannot reach, because their address means the machine that asks for it. `members` are
-/// the nodes that the cluster has already.
+/// Rejects loopback peer addresses, unless the whole cluster uses them. `members` are the cluster's existing nodes.
 pub(super) fn check_reach(listed: &[Listed], members: &[Member]) -> Result<(), Failure> {
     let there = members.iter().map(|member| &member.address);
     if listed.iter().map(|node| &node.address).chain(there).all(|address| is_loopback(address)) {
@@ -163,7 +162,7 @@ pub(super) fn check_reach(listed: &[Listed], members: &[Member]) -> Result<(), F
     match listed.iter().find(|node| is_loopback(&node.address)) {
         None => Ok(()),
         Some(node) => Err(Failure::usage(format!(
-            "node {}: on other machines {} means these machines themselves: write the address at which the other nodes reach it",
+            "node {}: {} is a loopback address, which other machines cannot reach: write the address at which the other nodes reach it",
             node.name,
             host_of(&node.address)
         ))),
@@ -176,13 +175,13 @@ pub(super) fn shares_a_machine(listed: &[Listed]) -> bool {
     (1..hosts.len()).any(|at| hosts[..at].contains(&hosts[at]))
 }
 
-/// Returns whether this address means the machine that asks for it.
+/// Returns whether the host is `localhost` or a loopback IP address.
 fn is_loopback(address: &str) -> bool {
     let host = plain_host(host_of(address));
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns the host of `host:port`, without the brackets of IPv6.
+/// Returns the host of `host:port`, without the brackets around an IPv6 address.
 pub(super) fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')

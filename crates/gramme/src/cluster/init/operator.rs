@@ -1,5 +1,5 @@
-//! The directory that stays with the operator: the key of the authority, a copy of the cluster file, the
-//! administrator's token, and a profile with which `gramme` reaches the cluster.
+//! The directory that the operator keeps: the CA's key, a copy of the cluster file, the administrator's token, and a shell profile that
+//! points `gramme` at the cluster.
 
 use super::list::Listed;
 use crate::cluster::CLUSTER_FILE;
@@ -18,7 +18,7 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Makes the directory of a new cluster. Only its owner can look into it.
+    /// Creates the directory for a new cluster. Only its owner has access.
     pub(super) fn create(path: &Path, file: &ClusterFile, nodes: &[Listed]) -> Result<Operator, Failure> {
         std::fs::DirBuilder::new()
             .recursive(true)
@@ -33,11 +33,11 @@ impl Operator {
         Ok(Operator { authority, token, file: file.clone() })
     }
 
-    /// Reads the directory of a cluster.
+    /// Reads the directory of an existing cluster.
     pub(super) fn load(path: &Path) -> Result<Operator, Failure> {
         if !path.join(CLUSTER_FILE).exists() {
             return Err(Failure::failed(format!(
-                "there is no cluster in {}: name with --out the directory that `gramme cluster init` wrote for machines of their own",
+                "there is no cluster in {}: set --out to the directory that `gramme cluster init` wrote for a cluster on several machines",
                 path.parent().unwrap_or(path).display()
             )));
         }
@@ -48,8 +48,8 @@ impl Operator {
     }
 }
 
-/// Adds new nodes to the list of nodes in the profile, which otherwise stays as the operator has it. The profile still
-/// reaches the cluster when the first machines have been replaced.
+/// Adds nodes to the profile's node list, so that it still works after the first machines have been replaced. The operator's other edits
+/// are preserved.
 pub(super) fn add_to_profile(path: &Path, nodes: &[Listed]) -> Result<(), Failure> {
     let file = path.join(PROFILE);
     let text = std::fs::read_to_string(&file).map_err(|e| Failure::io("cannot read", &file, &e))?;
@@ -71,7 +71,7 @@ fn with_nodes(profile: &str, urls: &[String]) -> String {
     profile.lines().map(line).collect()
 }
 
-/// Returns the variables with which `gramme` reaches the cluster, for a shell.
+/// Returns the shell variables that point `gramme` at the cluster.
 fn profile(directory: &Path, nodes: &[Listed]) -> Result<String, Failure> {
     let whole = std::path::absolute(directory).map_err(|e| Failure::io("cannot find", directory, &e))?;
     let urls: Vec<String> = nodes.iter().map(Listed::url).collect();
@@ -92,7 +92,7 @@ pub(super) fn for_shell(path: &Path) -> String {
     if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Returns where the profile of the cluster in `out` lies.
+/// Returns the path of the profile for the cluster in `out`.
 pub(super) fn profile_path(out: &Path) -> PathBuf {
     out.join(OPERATOR).join(PROFILE)
 }

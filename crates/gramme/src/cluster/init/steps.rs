@@ -1,4 +1,4 @@
-//! What `gramme cluster init` tells the operator to type next.
+//! The next steps that `gramme cluster init` prints for the operator.
 
 use super::list::Listed;
 use super::operator::{OPERATOR, for_shell, profile_path};
@@ -17,7 +17,7 @@ pub(super) fn to_start(out: &Path, nodes: &[Listed]) -> String {
     )
 }
 
-/// Returns the commands with which further nodes join.
+/// Returns the commands that make new nodes join.
 pub(super) fn to_join(out: &Path, nodes: &[Listed]) -> String {
     let joins: String = nodes.iter().map(|node| format!("  gramme cluster join {}\n", node.name)).collect();
     format!(
@@ -43,7 +43,7 @@ fn copies(out: &Path, nodes: &[Listed]) -> String {
     nodes.iter().map(copy).collect()
 }
 
-/// Returns the profile's path for the command `.`, which looks for a name without a slash elsewhere.
+/// Returns the profile's path for the shell's `.` command, which would search `PATH` for a name without a slash.
 fn shell_profile(out: &Path) -> String {
     let path = profile_path(out);
     for_shell(&path)
