@@ -1,9 +1,8 @@
-//! The identity of a data directory: the node that it belongs to, and what this node must know to tell whether the
-//! directory has lost anything. [`gramme_node::data_state`] has the rules.
+//! The identity of a data directory: which node owns it, and the state needed to detect that it has lost data. The rules are in
+//! [`gramme_node::data_state`].
 //!
-//! Invariant: when a peer shows a store id, this node first makes that id durable and then answers the peer. A
-//! directory counts as complete only once this state is durable. The versions of values depend neither on the store id
-//! nor on this state: every start makes new incarnations.
+//! Invariant: a store id that a peer presents is made durable before this node replies. A directory counts as complete only once that state
+//! is durable. Value versions depend on neither the store id nor this state, because every start creates new incarnations.
 //!
 //! `docs/format/identity.md` describes the rows and their bytes.
 
@@ -16,14 +15,14 @@ use gramme_storage::{Batch, Engine, EngineError, LOSS_ROW, Scan};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// This node's identity, as its store keeps it.
+/// This node's identity, persisted in its store.
 pub(crate) struct Identity {
     engine: Store,
     node: NodeId,
     directory: Directory,
 }
 
-/// The reasons why a node does not start on a data directory. Nothing was changed.
+/// Why a node refuses to start on a data directory. The directory is left unchanged.
 #[derive(Debug, PartialEq, Eq)]
 pub enum IdentityError {
     /// The directory belongs to another member.
@@ -62,8 +61,8 @@ impl From<EngineError> for IdentityError {
 }
 
 impl Identity {
-    /// Reads the identity of an open store. A new store gets one, which is durable when this resolves. If the identity
-    /// is garbled, the store gets a new one, counts as lost, and keeps its data.
+    /// Reads the identity of an open store. A new store gets one, which is durable when this resolves. A store with a corrupt identity gets
+    /// a new one and keeps its data, but is treated as having lost data.
     pub(crate) async fn open(
         engine: Store,
         node: NodeId,
@@ -103,7 +102,7 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Returns whether a store has an identity, even a garbled one or another member's. Changes nothing.
+    /// Returns whether a store has an identity, even a corrupt one or another member's. Read-only.
     pub(crate) async fn exists(engine: &Store) -> Result<bool, IdentityError> {
         match engine.get(&node_row(KIND_IDENTITY, &[])).await {
             Ok(Some(_)) | Err(EngineError::Corrupt(_)) => Ok(true),
@@ -122,7 +121,7 @@ impl Identity {
         self.directory.state()
     }
 
-    /// Returns the state of the data directory as the log and `/v1/cluster/status` name it.
+    /// Returns the name of the data directory's state, as shown in the log and in `/v1/cluster/status`.
     pub(crate) fn trust(&self) -> &'static str {
         match self.state() {
             DataState::Unverified => "proving",
@@ -131,9 +130,8 @@ impl Identity {
         }
     }
 
-    /// Remembers the store id that a peer shows. The peer must have proved that it knows the cluster's secret. Returns
-    /// the store id by which this node has known the peer until now, if it has; the caller tells it to the peer. The
-    /// shown id is durable when this resolves.
+    /// Records the store id that an authenticated peer presents. Returns the store id previously known for that peer, if any, which the
+    /// caller sends back to it. The presented id is durable when this resolves.
     pub(crate) async fn meet(
         &mut self,
         peer: NodeId,
@@ -153,9 +151,8 @@ impl Identity {
         Ok(answer)
     }
 
-    /// Takes note of the store id that a peer remembers of this node. The peer must have proved that it knows the
-    /// cluster's secret. Returns the state of the data directory, if that has changed. The change is durable when this
-    /// resolves.
+    /// Records the store id that an authenticated peer remembers for this node. Returns the data directory's new state if it changed. The
+    /// change is durable when this resolves.
     pub(crate) async fn told(
         &mut self,
         peer: NodeId,
@@ -168,9 +165,8 @@ impl Identity {
         Ok(changed)
     }
 
-    /// Takes note of the present members of the ring, and of what is known of members that may never have started.
-    /// Returns the same as [`Identity::told`]. If the disk refuses the change, the next ring or handshake tries it
-    /// again.
+    /// Records the ring's current members, and what is known about members that may never have started. Returns the same as
+    /// [`Identity::record_peer_report`]. If the write fails, the next ring update or handshake retries it.
     pub(crate) async fn members_are(
         &mut self,
         members: impl IntoIterator<Item = NodeId>,
@@ -180,8 +176,7 @@ impl Identity {
         self.change(|directory| directory.members_are(others, hearsay)).await
     }
 
-    /// Records that a shard has refilled every partition that it owns, after this node has lost data. Returns the same
-    /// as [`Identity::told`].
+    /// Records that a shard has refilled all its partitions after data loss. Returns the same as [`Identity::record_peer_report`].
     pub(crate) async fn shard_is_refilled(
         &mut self,
         shard: usize,
@@ -190,7 +185,7 @@ impl Identity {
         self.change(|directory| directory.shard_is_refilled(shard, shards)).await
     }
 
-    /// Changes the directory, and stores it if `change` says that there is something to store.
+    /// Applies `change` to the directory, and persists the result if `change` returns true.
     async fn change(
         &mut self,
         change: impl FnOnce(&mut Directory) -> bool,
@@ -229,8 +224,8 @@ impl Identity {
     }
 }
 
-/// Reads which stores the peers have shown. If the row of a peer cannot be read, this node remembers a random store id
-/// for that peer, which no store has. So the peer counts as one that may have lost data, and is refilled.
+/// Reads the store ids that peers have presented. A peer whose row is unreadable is given a random store id that matches no store, so it is
+/// treated as having possibly lost data, and is refilled.
 async fn read_peers(engine: &Store) -> Result<BTreeMap<NodeId, KnownStores>, EngineError> {
     let mut peers = BTreeMap::new();
     let mut after = None;

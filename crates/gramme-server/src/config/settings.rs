@@ -1,10 +1,8 @@
-//! The settings of a node. They come from one TOML file, from the environment (`GRAMME_SECTION__KEY`) and from flags;
-//! flags win over the environment, and the environment over the file. The process reads them once at its start and
-//! passes them on explicitly; there are no globals.
+//! A node's settings. They come from a TOML file, the environment (`GRAMME_SECTION__KEY`) and flags. Flags override the environment, which
+//! overrides the file. They are read once at startup and passed explicitly; there are no globals.
 //!
-//! The settings are never guessed: an unknown key is an error that names the key, its place and the nearest known one.
-//! A door that strangers could reach is refused unless it has a token (HTTP, RESP) or TLS (peers), or the operator
-//! wrote `insecure = true`. `docs/settings.md` describes every key, and a test checks that it does.
+//! An unknown key is an error that names the key, its location and the closest known key. A door that other machines can reach must have a
+//! token (HTTP, RESP) or TLS (peers), unless `insecure = true` is set. `docs/settings.md` describes every key, which a test enforces.
 
 mod birth;
 mod keys;
@@ -23,31 +21,31 @@ use std::path::{Path, PathBuf};
 pub struct Settings {
     /// The id of this member of the cluster.
     pub node_id: NodeId,
-    /// The name of this node in logs; if it is empty, the cluster file names the node.
+    /// This node's name in logs. If empty, the name comes from the cluster file.
     pub node_name: String,
-    /// The zone of this node: the nodes that fail together. If it is `None`, the cluster file has the zone.
+    /// This node's zone (failure domain). If `None`, it comes from the cluster file.
     pub node_zone: Option<String>,
     pub cluster_file: PathBuf,
-    /// Peer doors (`host:port`) that this node calls while it reaches no peer.
+    /// Peer addresses (`host:port`) that this node dials while it cannot reach any peer.
     pub seeds: Vec<String>,
     /// The directory in which this node stores everything.
     pub data_dir: PathBuf,
     pub engine: EngineKind,
-    /// The memory limit, in MiB. If it is `None`, the limit follows from what the system allows.
+    /// The memory limit, in MiB. If `None`, it is derived from the system's limits.
     pub memory_mb: Option<u32>,
-    /// How many nodes share the memory of this machine and its cgroup. No key sets it: `gramme dev` does.
+    /// How many nodes share the memory of this machine and its cgroup. Set only by `gramme dev`; it has no settings key.
     pub nodes_on_machine: u32,
-    /// Memory for caches of decoded records and table blocks, in MiB. If it is `None`, it follows from the memory limit.
+    /// Memory for caches of decoded records and table blocks, in MiB. If `None`, it is derived from the memory limit.
     pub cache_mb: Option<u32>,
-    /// Free space that the disk must keep, in MiB. Below it the node refuses writes, and still serves reads.
+    /// The minimum free disk space, in MiB. Below it, the node refuses writes but still serves reads.
     pub reserve_mb: u32,
     /// The most disk space that hints for other nodes may take, in MiB.
     pub hints_mb: u32,
-    /// A warning if somebody gave a setting of an earlier release that has no effect any more.
+    /// The warning to log if an obsolete setting from an earlier release was given.
     pub without_effect: Option<&'static str>,
     /// The time between two audits of a partition with another home, in seconds.
     pub audit_seconds: u32,
-    /// The time in which the node rereads everything that it stores, in hours.
+    /// How long a full scrub of the stored data takes, in hours.
     pub scrub_hours: u32,
     /// The address at which the HTTP door listens: `host:port`.
     pub http: String,
@@ -55,38 +53,38 @@ pub struct Settings {
     pub resp: String,
     /// The address at which the peer door listens: `host:port`.
     pub peer: String,
-    /// The address at which peers reach this node, `host:port`. If it is `None`, the cluster file has the address, or
-    /// else it is where the peer door listens.
+    /// The address at which peers reach this node: `host:port`. If `None`, it comes from the cluster file, or else is the peer door's
+    /// address.
     pub advertise: Option<String>,
     /// The number of threads that own partitions; never 0 (the loader replaces 0 by the number of cores).
     pub shards: usize,
-    /// How long the node still serves after it was asked to stop, while it says that it is not ready, in seconds.
+    /// How long the node keeps serving, while reporting "not ready", after it is asked to stop, in seconds.
     pub drain_seconds: u32,
-    /// The processor time after which a script is aborted, in milliseconds.
+    /// The CPU time after which a script is aborted, in milliseconds.
     pub script_ms: u32,
-    /// The token that clients must present; `None` lets everyone in.
+    /// The token that clients must present. `None` disables authentication.
     pub token: Option<Token>,
     /// The certificates for connections to peers; `None` means plain TCP.
     pub tls: Option<TlsFiles>,
     /// Whether clients may or must use TLS, if `tls` is set.
     pub client_tls: ClientTls,
-    /// Whether a door without a token or TLS may listen where other machines reach it.
+    /// Whether a door without a token or TLS may listen on an address that other machines can reach.
     pub insecure: bool,
-    /// The level of the log: `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,gramme_node=debug`.
+    /// The log level: `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,gramme_node=debug`.
     pub log_level: String,
     pub log_format: LogFormat,
-    /// The file to which orders that change the cluster are also written, one JSON object a line.
+    /// An extra file for the audit log of admin commands that change the cluster, with one JSON object per line.
     pub audit_file: Option<PathBuf>,
 }
 
 /// Whether clients use TLS at the HTTP door and the Redis door.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientTls {
-    /// The doors take plain connections only.
+    /// The doors accept only plaintext connections.
     Off,
-    /// The doors take both kinds of connections at the same port.
+    /// The doors accept both plaintext and TLS on the same port.
     Optional,
-    /// The doors refuse plain connections from other machines.
+    /// The doors refuse plaintext connections from other machines.
     Required,
 }
 
@@ -96,7 +94,7 @@ pub enum EngineKind {
     Fjall,
     /// On disk, in a log, with all keys in memory.
     Log,
-    /// In memory: all data is lost when the process ends.
+    /// In memory: all data is lost when the process exits.
     Memory,
 }
 
@@ -112,9 +110,9 @@ impl EngineKind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// A line for people.
+    /// Human-readable lines.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -123,8 +121,7 @@ pub enum LogFormat {
 pub struct Token(String);
 
 impl Token {
-    /// Returns whether a client presented this token. The comparison takes the same time for every text of the same
-    /// length.
+    /// Returns whether `presented` is this token. The comparison is constant-time for inputs of equal length.
     pub fn admits(&self, presented: &[u8]) -> bool {
         use subtle::ConstantTimeEq;
         self.0.as_bytes().ct_eq(presented).into()
@@ -157,13 +154,13 @@ pub struct TlsFiles {
     pub cert: PathBuf,
     /// The private key of this node.
     pub key: PathBuf,
-    /// The authority that signed every node's certificate.
+    /// The CA that signed every node's certificate.
     pub ca: PathBuf,
-    /// Another certificate, which clients see. If it is `None`, they see the one above.
+    /// A separate certificate to present to clients. If `None`, they get the node's certificate.
     pub clients: Option<ClientFiles>,
 }
 
-/// The PEM files of a certificate for clients alone, such as one of a public authority.
+/// The PEM files of a certificate that is presented only to clients, such as one from a public CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFiles {
     /// The certificate chain.
@@ -171,7 +168,7 @@ pub struct ClientFiles {
     pub key: PathBuf,
 }
 
-/// The faults of the settings, one sentence each.
+/// The errors in the settings, one sentence each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingsError(pub Vec<String>);
 
@@ -184,10 +181,9 @@ impl fmt::Display for SettingsError {
 impl std::error::Error for SettingsError {}
 
 impl Settings {
-    /// Reads the settings: from `file` if there is one, then from the variables in `env` that are named
-    /// `GRAMME_SECTION__KEY`, then from `flags` as (`section.key`, value). The last source that names a key wins.
-    /// Relative paths in the file are relative to the file's directory, others to the working directory. The error
-    /// lists everything that is wrong, not only the first fault.
+    /// Reads the settings from `file` (if any), then from the `GRAMME_SECTION__KEY` variables in `env`, then from `flags`, given as
+    /// (`section.key`, value). The last source that sets a key wins. Relative paths in the file are resolved against the file's directory,
+    /// and others against the working directory. The error lists every problem, not just the first.
     pub fn load(
         file: Option<&Path>,
         env: impl IntoIterator<Item = (String, String)>,
@@ -198,8 +194,8 @@ impl Settings {
         finish(draft, problems)
     }
 
-    /// Reads the settings of a node that asks to join and may have no id yet. If the file has no `node.id`, and
-    /// everything else is in order, this function durably writes a random one into the file, and also returns it.
+    /// Reads the settings of a joining node, which may have no id yet. If `node.id` is missing and everything else is valid, durably writes
+    /// a random id to the file and also returns it.
     pub fn load_to_join(
         file: &Path,
         env: impl IntoIterator<Item = (String, String)>,
@@ -217,8 +213,8 @@ impl Settings {
         Ok((settings, Some(id)))
     }
 
-    /// Looks for settings that contradict each other or cannot work on this machine, such as open doors and missing
-    /// files. Returns warnings. Needs no running cluster, and changes nothing.
+    /// Checks for settings that conflict or cannot work on this machine, such as unprotected doors and missing files. Returns warnings.
+    /// Needs no running cluster, and changes nothing.
     pub fn check(&self) -> Result<Vec<String>, SettingsError> {
         let mut problems = self.shared_ports();
         let mut warnings = Vec::new();
@@ -264,15 +260,15 @@ impl Settings {
         told.collect()
     }
 
-    /// Checks the files of `[tls]`. Returns a warning if peers refuse the certificate already, or will soon. The error
-    /// says why a node cannot start with the files.
+    /// Checks the `[tls]` files. Returns a warning if peers already reject the certificate or soon will, and an error if a node cannot
+    /// start with these files.
     pub fn check_tls(&self) -> Result<Option<String>, SettingsError> {
         let tls = self.tls.as_ref().map(Tls::load).transpose().map_err(|wrong| SettingsError(vec![wrong]))?;
         Ok(tls.and_then(|tls| tls.warning()))
     }
 }
 
-/// Collects the settings from all sources, and adds what is wrong with them to `problems`.
+/// Collects the settings from all sources, and adds any errors to `problems`.
 fn draft(
     file: Option<&Path>,
     env: impl IntoIterator<Item = (String, String)>,
@@ -311,8 +307,7 @@ fn finish(draft: keys::Draft, mut problems: Vec<String>) -> Result<Settings, Set
     }
 }
 
-/// Returns whether two doors at these addresses (`host:port`) would listen at the same port of the same address. Port 0
-/// never does, since the system chooses another port for each.
+/// Returns whether two listen addresses (`host:port`) conflict. Port 0 never conflicts, since the OS picks a different port each time.
 fn is_same_place(one: &str, other: &str) -> bool {
     let place = |address: &str| {
         let (host, port) = address.rsplit_once(':')?;
@@ -320,7 +315,7 @@ fn is_same_place(one: &str, other: &str) -> bool {
         Some((host.to_owned(), port.parse::<u16>().ok().filter(|port| *port != 0)?))
     };
     let (Some((one, port)), Some((other, other_port))) = (place(one), place(other)) else { return false };
-    // `[::]` takes the port of IPv4 as well.
+    // `[::]` also binds the IPv4 port.
     let covers = |one: &str, other: &str| one == "[::]" || one == "0.0.0.0" && !other.starts_with('[');
     port == other_port && (one == other || covers(&one, &other) || covers(&other, &one))
 }
@@ -332,7 +327,7 @@ fn is_loopback(address: &str) -> bool {
     is_localhost(host) || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns whether this is the name of the machine itself. Names may be in upper case, and end with a dot.
+/// Returns whether `host` is `localhost`, ignoring case and a trailing dot.
 fn is_localhost(host: &str) -> bool {
     host.strip_suffix('.').unwrap_or(host).eq_ignore_ascii_case("localhost")
 }

@@ -1,4 +1,4 @@
-//! The storage engine of this node, as one type, so that the node's code is compiled once for all engines.
+//! Wraps the storage engines in one type, so that the node's code is compiled only once for all of them.
 
 use crate::config::settings::{EngineKind, Settings};
 use crate::os::files;
@@ -22,10 +22,9 @@ pub(crate) enum Store {
 }
 
 impl Store {
-    /// Opens the store in the data directory, or an empty one in memory. A directory that has a store already opens with
-    /// the engine that wrote it, whatever the settings say. `files_max` is how many files this process may have open,
-    /// and `cache_bytes` the memory for all caches.
-    /// Blocks. Logs what a crash has cut off the journals.
+    /// Opens the store in the data directory, or an empty in-memory one. An existing store is opened with the engine that wrote it,
+    /// regardless of the settings. `files_max` is the process's open file limit, and `cache_bytes` the memory for all caches. Blocks. Logs
+    /// any journal truncation caused by a crash.
     pub(crate) fn open(
         settings: &Settings,
         files_max: usize,
@@ -61,7 +60,7 @@ impl Store {
         Ok(Store::Fjall(engine))
     }
 
-    /// Finishes the work that waits, marks the directory as closed cleanly, and releases it. Blocks.
+    /// Finishes pending work, marks the directory as cleanly closed, and releases it. Blocks.
     pub(crate) fn close(&self) {
         match self {
             Store::Fjall(engine) => engine.close(),
@@ -88,12 +87,12 @@ impl Store {
         }
     }
 
-    /// Returns how much of the memory for caches is for records; the engine uses the rest itself.
+    /// Returns the share of `cache_bytes` that goes to the record cache. The engine uses the rest.
     pub(crate) fn record_cache_bytes(&self, cache_bytes: usize) -> usize {
         match self {
             Store::Fjall(_) => cache_bytes / 2,
             Store::Log(_) => cache_bytes,
-            // It has all data in memory already.
+            // All data is already in memory.
             Store::Memory(_) => 0,
         }
     }

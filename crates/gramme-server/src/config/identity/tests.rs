@@ -116,7 +116,7 @@ fn a_node_that_asks_to_join_is_proven_by_the_members() {
     });
 }
 
-/// Says that neither this node nor its `agreeing` peers have ever heard from the `unheard` members.
+/// Builds a report that neither this node nor its `agreeing` peers have ever heard from the `unheard` members.
 fn hearsay(unheard: &[NodeId], agreeing: &[NodeId]) -> Hearsay {
     let unheard = unheard.iter().map(|node| (*node, node.to_string())).collect();
     Hearsay { unheard, agreeing: agreeing.iter().copied().collect() }

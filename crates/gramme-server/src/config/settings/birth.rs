@@ -1,8 +1,6 @@
-//! Gives a node that asks to join its permanent id: a random one, written into its settings file. The rest of the file
-//! stays as it is.
+//! Assigns a joining node its permanent random id, and writes it to the settings file. The rest of the file is unchanged.
 //!
-//! Invariant: the file is replaced whole or not at all, and the new file has the same settings as the old one, plus the
-//! id.
+//! Invariant: the file is replaced atomically, and the new file has the same settings as the old one, plus the id.
 
 use crate::config::cluster_file::sync_name;
 use gramme_core::NodeId;
@@ -20,7 +18,7 @@ pub(super) fn write_id(path: &Path, id: NodeId) -> Result<(), String> {
             path.display()
         )
     };
-    // If `path` is a link, the file behind it is replaced, and the link stays.
+    // If `path` is a symlink, replace its target and keep the link.
     let path = std::fs::canonicalize(path).map_err(refused)?;
     let before = std::fs::read_to_string(&path).map_err(refused)?;
     let after = with_id(&before, id).ok_or_else(|| {
@@ -29,8 +27,7 @@ pub(super) fn write_id(path: &Path, id: NodeId) -> Result<(), String> {
     replace(&path, &after).map_err(refused)
 }
 
-/// Returns the text with the id in its section `[node]`, or `None` if the rest of the text would then mean something
-/// else.
+/// Returns the text with the id added to `[node]`, or `None` if that would change the meaning of the rest.
 fn with_id(text: &str, id: NodeId) -> Option<String> {
     let line = format!("id = \"{id}\"\n");
     let document = DeTable::parse(text).ok()?;
@@ -52,7 +49,7 @@ fn with_id(text: &str, id: NodeId) -> Option<String> {
     (toml::from_str::<Table>(&after).ok()? == expected).then_some(after)
 }
 
-/// Replaces a file by one of the same name and permissions with this text. The change is durable when this returns.
+/// Atomically replaces a file's contents, keeping its permissions. The change is durable when this returns.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
@@ -60,7 +57,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let rights = std::fs::metadata(path)?.permissions();
     let written = write(&new, text, rights).and_then(|()| std::fs::rename(&new, path));
     if written.is_err() {
-        // If this fails, the file that stays is harmless, and the next attempt overwrites it.
+        // If this fails, the leftover file is harmless: the next attempt overwrites it.
         let _ = std::fs::remove_file(&new);
     }
     written?;

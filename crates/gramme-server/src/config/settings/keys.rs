@@ -1,4 +1,4 @@
-//! The table of all settings: the name of each key, its type in a file, and the function that reads its text.
+//! The table of all settings: each key's name, its TOML type, and the function that parses its value.
 
 use super::read;
 use super::{ClientFiles, ClientTls, EngineKind, LogFormat, Settings, TlsFiles, Token};
@@ -11,8 +11,7 @@ pub struct Key {
     pub name: &'static str,
     /// Its type in the file.
     pub kind: Kind,
-    /// Stores the value in the draft. The error says what is wrong with the text, and ends a sentence that begins with
-    /// the key's name.
+    /// Parses the value into the draft. The error completes a sentence that begins with the key's name.
     pub(super) take: fn(&mut Draft, &str) -> Result<(), String>,
 }
 
@@ -26,7 +25,7 @@ impl std::fmt::Debug for Key {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Text,
-    /// A list of strings. As text it is one string, with commas between the parts.
+    /// A list of strings, or one comma-separated string.
     List,
     Number,
     /// `true` or `false`.
@@ -34,7 +33,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Returns the type with its article, for sentences.
+    /// Returns the type's name with its article, for error messages.
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Text => "a string",
@@ -117,10 +116,9 @@ pub const KEYS: &[Key] = &[
 
 /// The settings that have been read so far.
 pub(super) struct Draft {
-    /// The directory of the settings file, where the default paths start.
+    /// The directory of the settings file, which is the base of default paths.
     home: PathBuf,
-    /// The directory where the relative paths of the present entry start: that of the settings file, or the working
-    /// directory.
+    /// The base of relative paths in the current entry: the settings file's directory, or the working directory.
     pub(super) base: PathBuf,
     node_id: Option<NodeId>,
     node_name: Option<String>,
@@ -158,7 +156,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Makes a draft without any setting. Default paths start at `home`.
+    /// Creates an empty draft. Default paths are relative to `settings_dir`.
     pub(super) fn new(home: PathBuf) -> Draft {
         Draft {
             base: home.clone(),
@@ -296,7 +294,7 @@ impl Draft {
     }
 }
 
-/// What a node says of a setting of release 5feb7bb, with which nodes could keep tombstones for ever.
+/// The warning for a setting of release 5feb7bb that let nodes keep tombstones forever.
 const RECLAIM_WITHOUT_EFFECT: &str = "storage.reclaim has no effect: every node removes tombstones once all homes have seen them; take it out of the settings";
 
 const fn key(name: &'static str, kind: Kind, take: fn(&mut Draft, &str) -> Result<(), String>) -> Key {
@@ -324,7 +322,7 @@ fn put_path(
     Ok(())
 }
 
-/// Refuses `~` and variables, which only a shell knows: taken as they stand, they would name a new directory.
+/// Rejects `~` and variables, which only a shell expands. Taken literally, they would name a new directory.
 fn check_path(text: &str) -> Result<(), String> {
     if text.is_empty() {
         return Err("is empty: write a path".into());
@@ -359,7 +357,7 @@ fn put_addresses(slot: &mut Option<Vec<String>>, text: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// Checks an address that this node tells other machines, or that it connects to.
+/// Checks an address that this node advertises or connects to.
 fn check_reachable(address: &str) -> Result<(), String> {
     let somewhere = !address.starts_with("0.0.0.0:") && !address.starts_with("[::]:");
     match port_of(address) {
@@ -408,7 +406,7 @@ fn one_of<T: Copy>(slot: &mut Option<T>, text: &str, words: &[(&str, T)]) -> Res
     }
 }
 
-/// Checks a token. It travels in HTTP headers and Redis commands, so it must be printable and have no spaces.
+/// Validates a token. It is sent in HTTP headers and Redis commands, so it must be printable and have no spaces.
 fn check_token(text: &str) -> Result<Token, String> {
     if text.len() < TOKEN_BYTES_MIN {
         return Err(format!("is too short to be a secret: use at least {TOKEN_BYTES_MIN} characters"));
@@ -422,15 +420,13 @@ fn check_token(text: &str) -> Result<Token, String> {
 }
 
 const MEMORY_MB_MAX: u32 = 1 << 24;
-/// The default reserve on the disk: the space that the engine needs to merge new tables into the first level, and some
-/// more.
+/// The default disk reserve: the space that the engine needs to merge new tables into the first level, plus a margin.
 const RESERVE_MB: u32 = 256;
 const RESERVE_MB_MAX: u32 = 1 << 20;
 const CACHE_MB_MAX: u32 = 1 << 20;
-/// At most an hour: service supervisors kill a process that takes longer to end.
+/// At most an hour: service supervisors kill a process that takes longer to exit.
 const DRAIN_SECONDS_MAX: u32 = 60 * 60;
-/// At most a day between two audits, and a year for rereading everything: less frequent checks would find faults too
-/// late.
+/// At most a day between audits, and a year per scrub. Less frequent checks would find damage too late.
 const AUDIT_SECONDS_MAX: u32 = 24 * 60 * 60;
 const SCRUB_HOURS_MAX: u32 = 366 * 24;
 const MS_PER_HOUR: u64 = 60 * 60 * 1000;

@@ -1,5 +1,4 @@
-//! Reads the sources of settings (the file, the environment, the flags) into one list of entries, each with its key,
-//! its text and its place.
+//! Reads settings from the file, the environment and flags into one list of entries, each with its key, value and location.
 
 use super::keys::{KEYS, Key, Kind};
 use std::collections::BTreeSet;
@@ -7,18 +6,18 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// One setting that somebody wrote.
+/// One setting, as given by a source.
 pub(super) struct Entry {
     pub key: &'static Key,
     /// The value as text, whatever its type.
     pub text: String,
-    /// The place where it was written, for errors.
+    /// Where it was set, for error messages.
     pub place: String,
     /// Whether it comes from the settings file.
     pub in_file: bool,
 }
 
-/// How errors describe a file that cannot be parsed.
+/// The error text for a file that cannot be parsed.
 pub(super) const NO_TOML: &str = "this is not TOML";
 
 pub(super) fn text(path: &Path) -> Result<String, String> {
@@ -90,8 +89,8 @@ fn file_entry(
     Some(Entry { key, text, place, in_file: true })
 }
 
-/// Returns the entries of the environment: the variables that are named `GRAMME_SECTION__KEY`. Other `GRAMME_`
-/// variables belong to client commands. If one of them would be a key with one more underscore, that is a problem.
+/// Returns the entries from `GRAMME_SECTION__KEY` environment variables. Other `GRAMME_` variables belong to client commands, but one that
+/// is only an underscore short of a key is reported as a problem.
 pub(super) fn env(
     variables: impl IntoIterator<Item = (String, String)>,
     problems: &mut Vec<String>,
