@@ -1,8 +1,8 @@
-//! The evidence that the checkers judge: the history of the clients and the contents of the disks. The checkers use
-//! nothing that a node reports about itself.
+//! The input of the checkers: the clients' history and the contents of the disks. The checkers use nothing that a node reports about
+//! itself.
 //!
-//! This module does not know the simulated world. A [`History`] and the rows of every store make up the [`Evidence`],
-//! whether the stores are simulated or belong to real processes. [`crate::check::all`] judges it.
+//! This module is independent of the simulated world. A [`History`] and the rows of every store make up the [`Evidence`], whether the
+//! stores are simulated or belong to real processes. [`crate::check::all`] checks it.
 
 use crate::check::history::{GetOp, History};
 use bytes::Bytes;
@@ -27,11 +27,11 @@ use std::sync::Arc;
 
 /// Everything that the checkers know of a run.
 pub struct Evidence {
-    /// The last layout: which member is home of which partition at the end.
+    /// The final layout, which gives each partition's homes at the end of the run.
     pub layout: Arc<Layout>,
     /// How the ring changed during the run.
     pub ring: RingSeen,
-    /// The requests of the clients and the answers that they got.
+    /// The clients' requests and their responses.
     pub history: History,
     /// The contents of the disks, after the faults ended and the cluster had time to converge.
     pub dumps: Vec<Dump>,
@@ -41,17 +41,17 @@ pub struct Evidence {
     pub unread: Vec<(Key, String)>,
     /// The settings of each bucket as each node reports them.
     pub settings: BTreeMap<String, Vec<BucketSettings>>,
-    /// The whole list of each bucket, read at the end of the run.
+    /// The complete listing of each bucket, read at the end of the run.
     pub listed: BTreeMap<String, Option<Vec<Bytes>>>,
-    /// The keys that a client ever wrote with a time to live. What a read of them shows depends on the clock.
+    /// The keys that were ever written with a TTL. What a read of them returns depends on the clock.
     pub mortal: BTreeSet<Key>,
     /// The buckets in which the last write wins.
     pub last_writer_wins: BTreeSet<String>,
-    /// The acknowledged buffered writes that may be lost: each home that acknowledged such a write ended before it was
-    /// on disk, or has a disk that lost it later. Gramme promises nothing for them.
+    /// The acknowledged buffered writes that may be lost: each home that acknowledged one stopped before syncing it, or its disk lost the
+    /// write later. Gramme guarantees nothing for them.
     pub lost_in_memory: BTreeSet<RequestId>,
-    /// For each buffered write, the number of hosts that may not show it although they acknowledged it: hosts that
-    /// ended while they may have held it only in memory, and hosts whose disk was slow or full for a while.
+    /// For each buffered write, how many hosts acknowledged it but may not return it: hosts that stopped while it may have been only in
+    /// memory, and hosts whose disk was slow or full for a while.
     pub forgotten_by: BTreeMap<RequestId, usize>,
 }
 
@@ -60,7 +60,7 @@ pub struct Evidence {
 pub struct RingSeen {
     /// The first layout, from the cluster file.
     pub first: Arc<Layout>,
-    /// For each number, every layout that any node has ever known under it.
+    /// For each layout number, every layout that any node has ever known with that number.
     pub under: BTreeMap<Decree, BTreeSet<LayoutHash>>,
     pub lost: BTreeSet<NodeId>,
 }
@@ -73,26 +73,22 @@ pub struct Claims {
     pub converged: bool,
     /// Whether every home was reachable long enough, so that no hint may be left.
     pub drained: bool,
-    /// Whether the exchanges had time to end, so that the seen clocks of all homes must be equal.
+    /// Whether anti-entropy had time to finish, so that the seen clocks of all homes must be equal.
     pub clocks: bool,
-    /// Whether a disk was lost. Writes that one home and fallbacks acknowledged may then be in hint stores alone until
-    /// the handoff.
+    /// Whether a disk was lost. Writes that one home and fallbacks acknowledged may then exist only in hint stores until the handoff.
     pub disk_lost: bool,
     /// Whether a member was declared lost. Data that only this member had is then missing, unless the member returns.
     pub node_lost: bool,
-    /// Whether acknowledged data may be in hint stores alone, because a disk was lost or no handoff took place.
+    /// Whether acknowledged data may exist only in hint stores, because a disk was lost or no handoff took place.
     pub hints_count: bool,
-    /// Whether a disk may have lost rows without a trace. Gramme promises nothing for this case, so a missing record
-    /// then proves no fault.
+    /// Whether a disk may have lost rows silently. Gramme guarantees nothing in this case, so a missing record is not a violation.
     pub silent_loss: bool,
-    /// Whether a node has a damaged row that no other node has, so that no node knows the key of the row. Until a
-    /// client reads that key, no session that must read the whole partition can end, and no ring change that waits for
-    /// such a session.
+    /// Whether the only copy of a row is damaged, so that no node knows its key. Until a client reads that key, a session that must read
+    /// the whole partition cannot finish, nor can a ring change that waits for it.
     pub unnamed_rot: bool,
     /// Whether the homes had time to remove all tombstones.
     pub reclaimed: bool,
-    /// Whether nodes replaced expired values by tombstones during the run, so that no client wrote some of the
-    /// tombstones.
+    /// Whether nodes replaced expired values with tombstones during the run, so that some tombstones were not written by a client.
     pub buries: bool,
     /// Whether all clocks were right and the nodes had time to replace every expired value.
     pub buried: bool,
@@ -100,7 +96,7 @@ pub struct Claims {
     pub time_known: bool,
     /// Whether no wall clock was set back, so that no hybrid clock goes back.
     pub steady_clocks: bool,
-    /// Whether all clocks were close enough for a counter to remember its named additions during the whole run.
+    /// Whether all clocks were close enough for a counter to remember the request ids of its additions for the whole run.
     pub keeps_names: bool,
     /// When the first fault or ring change began, in nanoseconds. Until then all nodes agree on each key's first home.
     pub healthy_until: u64,
@@ -112,7 +108,7 @@ pub struct Dump {
     pub node: NodeId,
     /// The records that the node stores as a home.
     pub data: BTreeMap<Key, Record>,
-    /// The keys among them whose rows are damaged. The node can show nobody what they held.
+    /// The keys in `data` whose rows are damaged, and which the node therefore cannot read.
     pub damaged: BTreeSet<Key>,
     /// The hints, each with the homes that it is for.
     pub hints: BTreeMap<Key, (Vec<NodeId>, Record)>,
@@ -120,13 +116,13 @@ pub struct Dump {
     pub seen: BTreeMap<PartitionId, Seen>,
     /// The frozen and closed incarnations that the node knows, with their sets of writes, whether it is a home or not.
     pub ends: BTreeMap<PartitionId, Closed>,
-    /// The partitions of which the disk still has rows that only homes keep.
+    /// The partitions for which the disk still has rows that only homes keep.
     pub kept: BTreeSet<PartitionId>,
     /// What the node knows of the cluster by gossip.
     pub known: Vec<(Name, Entry)>,
     /// The rows that cannot be decoded, with the reason.
     pub garbled: Vec<String>,
-    /// What [`Dump::chain`] has returned before.
+    /// The cached result of [`Dump::chain`].
     chain: OnceCell<Chain>,
 }
 
@@ -145,7 +141,7 @@ impl Violation {
 }
 
 impl Evidence {
-    /// Returns evidence of a history and of the disks after it.
+    /// Builds the evidence from a history and the disks at its end.
     pub fn new(layout: Arc<Layout>, history: History, dumps: Vec<Dump>, claims: Claims) -> Evidence {
         Evidence {
             ring: RingSeen { first: layout.clone(), under: BTreeMap::new(), lost: BTreeSet::new() },
@@ -191,8 +187,8 @@ impl Evidence {
         records.fold(Record::new(), |left, record| left.join(record))
     }
 
-    /// Returns the same as [`Evidence::observations`], without hint stores and reads that no home answered, since homes
-    /// may have stripped clocks.
+    /// Like [`Evidence::observations`], but without hint stores and without reads that no home replied to, since homes may have stripped
+    /// clocks.
     pub fn told_by_homes(&self) -> Vec<(String, &Key, &Record)> {
         let by_home = |get: &&GetOp| get.found.as_ref().is_some_and(|found| found.acks.homes > 0);
         self.shown(self.history.gets.iter().filter(by_home)).chain(self.stored()).collect()
@@ -216,7 +212,7 @@ impl Evidence {
         })
     }
 
-    /// Returns every state of a key that a read showed or a disk holds, with the place where it was found.
+    /// Returns every state of a key that a read returned or a disk holds, and where it was observed.
     pub fn observations(&self) -> Vec<(String, &Key, &Record)> {
         let mut all: Vec<_> = self.shown(self.history.gets.iter()).chain(self.stored()).collect();
         for dump in &self.dumps {
@@ -227,7 +223,7 @@ impl Evidence {
         all
     }
 
-    /// Returns all dots that each write got.
+    /// Returns all dots that were assigned to each write.
     pub fn dots(&self) -> BTreeMap<RequestId, BTreeSet<Dot>> {
         let mut dots: BTreeMap<RequestId, BTreeSet<Dot>> = BTreeMap::new();
         for op in &self.history.puts {
@@ -309,14 +305,13 @@ impl Dump {
             self.known.iter().filter_map(|(name, entry)| Link::read(name, entry).ok()).collect();
         links.sort_by_key(|link| link.decree);
         for link in &links {
-            // An invalid layout is ignored. If two layouts have one number, the chain notes it as an alarm.
+            // An invalid layout is ignored. If two layouts have the same number, the chain records an alarm.
             let _ = chain.add(link);
         }
         chain
     }
 
-    /// Returns how far another node has come with ring changes, as far as this disk's node knows. If it knows nothing
-    /// of that node, it returns the first layout.
+    /// Returns a node's progress in ring changes, as known to this disk's node. An unknown node is at the first layout.
     pub fn progress(&self, node: NodeId, first: &Layout) -> Progress {
         let said = self.known.iter().find(|(name, _)| *name == Name::Progress(node));
         let start = Progress::at(Decree { lineage: 0, version: first.version() });
@@ -349,7 +344,7 @@ impl Dump {
     }
 }
 
-/// Returns the rows of elements that a record should have, and no others.
+/// Returns exactly the element rows that a record should have.
 fn rows_of(record: &Record) -> Vec<(Bytes, Row)> {
     let (large, mut all): (Vec<_>, _) = (record.large_collections().map(|it| &**it).collect(), Vec::new());
     changed(&[], &large, |name, entries| {
@@ -373,13 +368,13 @@ fn incarnation_of(rest: &[u8]) -> Result<Incarnation, String> {
     rest.try_into().map(u64::from_be_bytes).map(Incarnation).map_err(|_| "not an incarnation".to_string())
 }
 
-/// Returns the partition of a row; none if the row belongs to the whole node.
+/// Returns the partition of a row, or `None` for a node-wide row.
 fn partition_of(row: &[u8]) -> Option<PartitionId> {
     let partition = u16::from_be_bytes(row.get(..2)?.try_into().ok()?);
     (partition != NODE_ROWS).then_some(PartitionId(partition))
 }
 
-/// Shows a record in one line: the dot and the request id of each sibling.
+/// Formats a record on one line: the dot and the request id of each sibling.
 pub fn describe(record: &Record) -> String {
     let siblings: Vec<String> =
         record.siblings().iter().map(|s| format!("{}={}", s.dot, s.request.0 as u64)).collect();

@@ -1,7 +1,7 @@
-//! A value expires at one instant of the hybrid clock, and stays expired. While a coordinator runs, its hybrid clock
-//! never goes back, so a coordinator that has shown a value as expired never shows it as live again.
+//! Checks that an expired value stays expired. A running coordinator's hybrid clock never goes back, so once it has reported a value as
+//! expired, it never returns that value again.
 //!
-//! The checker runs only if all wall clocks are right, because a node that finds its own clock wrong sets it back.
+//! The checker runs only if all wall clocks are correct, because a node that finds its own clock wrong sets it back.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::{Found, GetOp};

@@ -1,6 +1,6 @@
-//! At the end the hash has every field whose write was acknowledged and that nobody removed, none that its client removed after
-//! it was shown it, and each acknowledged addition once. A delete of the whole removes what its client was shown, and may remove whatever was
-//! begun before it ended.
+//! Checks the final hash. It has every acknowledged field that nobody removed, no field that its client read and then removed, and each
+//! acknowledged addition once. Deleting the whole hash removes what that client had read, and may remove any write that began before the
+//! delete ended.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::workload::fields::{hash, sum_of};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 pub const RULE: &str = "fields";
 
-/// What has become of a field, as far as its client knows.
+/// The state of a field, as far as its client knows.
 #[derive(Clone, Copy, Default)]
 struct Known {
     set: Option<Outcome>,
@@ -71,7 +71,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
     found.into_iter().map(|text| Violation::new(RULE, text)).collect()
 }
 
-/// How often a change with this outcome may count.
+/// The minimum and maximum number of times that a change with this outcome may be applied.
 pub(super) fn range(outcome: Outcome) -> (i64, i64) {
     match outcome {
         Outcome::NotApplied => (0, 0),

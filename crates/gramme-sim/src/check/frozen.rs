@@ -1,8 +1,8 @@
-//! A node that was frozen refuses the writes that waited in its sockets. Their clients have written elsewhere long
-//! ago, and a late write would show beside newer acknowledged ones.
+//! Checks that a node that was frozen refuses the writes that waited in its sockets. Their clients have long since written elsewhere, and a
+//! late write would appear beside newer acknowledged ones.
 //!
-//! If all clocks of a machine stood still, it learns from its peers that they did. Writes that it takes before it
-//! hears from a peer get the time at which its clocks stood, so newer writes win.
+//! If all clocks of a machine were paused, it learns that from its peers. Writes that it accepts before it hears from a peer get the time
+//! at which its clocks stopped, so newer writes win.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::Attempt;

@@ -1,5 +1,4 @@
-//! The requests of the clients and their answers, with exact times. Since a run has one thread, the list is in the
-//! true order.
+//! The clients' requests and responses, with exact times. A run is single-threaded, so they are in their true order.
 //!
 //! The checkers read only this history and the contents of the disks.
 
@@ -16,17 +15,17 @@ use gramme_wire::{Acks, Expect, Reason};
 /// The whole history of a run.
 #[derive(Debug)]
 pub struct History {
-    /// Puts and deletes, in the order in which they were begun.
+    /// Puts and deletes, in the order in which they began.
     pub puts: Vec<PutOp>,
     /// Reads, in the order in which they ended.
     pub gets: Vec<GetOp>,
-    /// Pages of lists, in the order in which they ended.
+    /// Pages of listings, in the order in which they ended.
     pub lists: Vec<ListOp>,
-    /// Changes of the hash, in the order in which they were begun.
+    /// Changes to the hash, in the order in which they began.
     pub fields: Vec<FieldsOp>,
-    /// Additions to the counter, in the order in which they were begun.
+    /// Additions to the counter, in the order in which they began.
     pub additions: Vec<Addition>,
-    /// Writes to the queue, in the order in which they were begun.
+    /// Writes to the queue, in the order in which they began.
     pub queue: Vec<QueueOp>,
     /// Watches that saw no change, in the order in which they ended.
     pub idle_watches: Vec<IdleWatch>,
@@ -57,7 +56,7 @@ impl Default for History {
 #[derive(Clone, Copy, Debug)]
 pub struct Addition {
     pub by: i64,
-    /// What became of the addition, as far as the client knows.
+    /// The outcome, as far as the client knows.
     pub outcome: Outcome,
     /// How often the client sent it.
     pub attempts: i64,
@@ -65,22 +64,22 @@ pub struct Addition {
     pub invoked: u64,
 }
 
-/// One change of the hash that [`crate::workload::fields`] changes.
+/// One change to the hash of [`crate::workload::fields`].
 #[derive(Clone, Debug)]
 pub struct FieldsOp {
     pub client: usize,
     pub request: RequestId,
-    /// If the change deletes the whole: the removal of all fields that its client was shown.
+    /// The edits. A delete of the whole hash lists the removal of every field that its client had read.
     pub list: Vec<Edit>,
-    /// If the change deletes the whole: until when a node may have carried that out.
+    /// For a delete of the whole hash: the latest time at which a node may have applied it.
     pub clears_until: Option<u64>,
-    /// What became of the change, as far as the client knows.
+    /// The outcome, as far as the client knows.
     pub outcome: Outcome,
-    /// Whether only one node can have coordinated the change. Otherwise it may be there twice, and a removal sees only one.
+    /// Whether only one node can have coordinated the change. Otherwise it may be stored twice, and a removal may see only one copy.
     pub is_single: bool,
     /// When the client began the change.
     pub invoked: u64,
-    /// When the client last learned something of it.
+    /// When the client got its last response.
     pub returned: u64,
 }
 
@@ -96,31 +95,31 @@ pub struct PutOp {
     pub expect: Option<Expect>,
     /// The clock of the context that the client sent, if it sent one.
     pub sent: Option<Clock>,
-    /// The clock of what the client had been shown before; equal to `sent` if the nodes are correct.
+    /// The clock of what the client had read before. It equals `sent` if the nodes are correct.
     pub shown: Clock,
     /// Whether the write may overwrite siblings that its coordinator has and its client has not seen. This holds for a
     /// delete without a context, and for a put without one in an `lww` bucket.
     pub supersedes: bool,
-    /// How long the value lives, in milliseconds; 0 means for ever.
+    /// The TTL in milliseconds, or 0 for none.
     pub ttl_ms: u64,
     /// When the client began the write.
     pub invoked: u64,
-    /// When the client got the final answer; `None` if the run ended first.
+    /// When the client got the final response, or `None` if the run ended first.
     pub returned: Option<u64>,
-    /// What became of the write, as far as the client knows.
+    /// The outcome, as far as the client knows.
     pub outcome: Outcome,
-    /// The answer, if the write was applied.
+    /// The response, if the write was applied.
     pub done: Option<DoneSeen>,
     /// The attempts, in order.
     pub attempts: Vec<Attempt>,
 }
 
-/// The parts of the answer to a successful write that the checkers need.
+/// The parts of a successful write's response that the checkers need.
 #[derive(Clone, Debug)]
 pub struct DoneSeen {
-    /// The write's dot; its number is 0 if a retry found the write overwritten.
+    /// The write's dot. Its sequence number is 0 if a retry found the write overwritten.
     pub dot: Dot,
-    /// The clock of the context in the answer.
+    /// The clock of the context in the response.
     pub clock: Clock,
     /// How many nodes acknowledged the write, and how many of them are homes.
     pub acks: Acks,
@@ -133,7 +132,7 @@ pub struct DoneSeen {
 pub struct Waited {
     /// The time in true nanoseconds.
     pub ns: u64,
-    /// The part of that time for which the node's clocks stood still.
+    /// The part of that time during which the node's clocks were paused.
     pub paused_ns: u64,
 }
 
@@ -156,30 +155,29 @@ pub struct Attempt {
 pub struct GetOp {
     pub client: usize,
     pub key: Key,
-    /// The clock of the session's token, if the client passed one. The answer must cover this clock.
+    /// The clock of the session's token, if the client passed one. The response must cover this clock.
     pub min: Option<Clock>,
-    /// The live writes of the last state that the session was shown, if the client passed a token.
+    /// The live writes in the last state that the session read, if the client passed a token.
     pub held: Vec<RequestId>,
     /// When the client began the read.
     pub invoked: u64,
     /// When the read ended.
     pub returned: u64,
-    /// The answer, if there was one.
+    /// The response, if there was one.
     pub found: Option<Found>,
 }
 
-/// The answer to a read.
+/// The response to a read.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// The joined record of the nodes that answered.
+    /// The joined record of the nodes that replied.
     pub record: Record,
     pub context: Clock,
-    /// How many nodes answered, and how many of them are homes.
+    /// How many nodes replied, and how many of them are homes.
     pub acks: Acks,
     /// The time by the coordinator's hybrid clock, in milliseconds since 1970.
     pub now_ms: u64,
-    /// The node, the number of its process start, and the shard whose clock shows `now_ms`; none if the node restarted
-    /// during the read.
+    /// The node, its start count, and the shard whose clock gave `now_ms`. `None` if the node restarted during the read.
     pub coordinator: Option<(NodeId, u32, usize)>,
 }
 
@@ -212,8 +210,8 @@ impl PutOp {
         self.content == Content::Tombstone
     }
 
-    /// Whether an attempt may still have effects at this time, even if the client already has an answer. An attempt
-    /// that ended as `maybe_applied` can still take effect as long as the home that it was handed to works on it.
+    /// Whether an attempt may still take effect at this time, even if the client already has a response. An attempt that ended as
+    /// `maybe_applied` can take effect as long as the home that it was forwarded to is working on it.
     pub fn is_under_way(&self, at: u64) -> bool {
         let may_come = |attempt: &Attempt| {
             let late = if attempt.outcome == Some(Outcome::MaybeApplied) { HANDED_ON_NS } else { 0 };
@@ -222,8 +220,8 @@ impl PutOp {
         self.returned.is_none_or(|returned| returned > at) || self.attempts.iter().any(may_come)
     }
 
-    /// Whether the write may have a dot that no client was ever shown: two attempts may have left one each, and a node
-    /// that answered `maybe_applied` may have handed the write to two coordinators.
+    /// Whether the write may have a dot that no client ever saw: two attempts may have left one each, and a node that replied
+    /// `maybe_applied` may have forwarded the write to two coordinators.
     pub fn may_have_hidden_dots(&self) -> bool {
         let left = |attempt: &&Attempt| attempt.outcome != Some(Outcome::NotApplied);
         let unsure = |attempt: &Attempt| attempt.outcome == Some(Outcome::MaybeApplied);
@@ -241,7 +239,7 @@ impl PutOp {
         checksum(&self.content)
     }
 
-    /// Returns the dot that the client was told, unless a retry found the write overwritten.
+    /// Returns the dot that was reported to the client, unless a retry found the write overwritten.
     pub fn told_dot(&self) -> Option<Dot> {
         self.done.as_ref().map(|done| done.dot).filter(|dot| dot.n > 0)
     }
@@ -330,7 +328,7 @@ fn ms(ns: u64) -> f64 {
     ns as f64 / 1e6
 }
 
-/// Shows a clock in one line.
+/// Formats a clock on one line.
 pub fn intervals(clock: &Clock) -> String {
     let runs: Vec<String> =
         clock.intervals().iter().map(|i| format!("{:x}({},{}]", i.incarnation.0, i.lo, i.hi)).collect();

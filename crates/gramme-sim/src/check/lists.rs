@@ -1,5 +1,5 @@
-//! Each page of a list is in order, begins after the requested key, and has each key once. The whole list at the end
-//! has exactly the keys that have a value when they are read.
+//! Checks listings. Each page is sorted, begins after the requested key, and has no duplicates. The final listing has exactly the keys for
+//! which a read returns a value.
 
 use crate::check::evidence::{Evidence, Violation};
 use bytes::Bytes;
@@ -30,8 +30,8 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             let left = evidence.left_of(key);
             let reads = !matches!(left.view(evidence.mode_of(bucket), 0), View::Missing | View::Deleted);
             let of_homes_alone = !evidence.claims.hints_count;
-            // If a record has a tombstone beside a value, its homes may remove the tombstone at different times. If the
-            // tombstone was the last write, the answer then depends on which homes are asked.
+            // If a record has a tombstone beside a value, its homes may remove the tombstone at different times. If the tombstone was the
+            // last write, the response then depends on which homes are queried.
             let tombstone = |s: &Sibling| s.content == Content::Tombstone;
             let is_mixed = left.siblings().iter().any(tombstone) && !left.siblings().iter().all(tombstone);
             if is_mixed {

@@ -1,15 +1,14 @@
-//! At the end, each acknowledged write is still stored, or was overwritten by a write whose client had seen it. The
-//! same must hold for the overwriting write: if that one is lost, both count as lost.
+//! Checks that each acknowledged write is still stored at the end, or was overwritten by a write whose client had seen it. The same must
+//! hold for the overwriting write: if that one is lost, both count as lost.
 //!
-//! What counts is what the *client* was shown, not what its token says. If a token covers more than that, nodes drop
-//! values that no client chose to replace.
+//! What counts is what the *client* read, not what its token says. If a token covers more than that, nodes drop values that no client chose
+//! to replace.
 //!
-//! A buffered write may be lost if no disk ever had it and every home that had it in memory ended. The writes that it
-//! replaced still count as overwritten.
+//! A buffered write may be lost if it never reached a disk and every home that had it in memory stopped. The writes that it replaced still
+//! count as overwritten.
 //!
-//! If a disk was lost before the handoff of its hints, hint stores count as well, because a write that its coordinator
-//! and a fallback acknowledged may exist only there. Deletes and values that may have expired can be missing,
-//! because homes remove them.
+//! If a disk was lost before a handoff, hint stores count as well, because a write that its coordinator and a fallback acknowledged may
+//! exist only there. Deletes and values that may have expired can be missing, because homes remove them.
 
 use crate::check::Writes;
 use crate::check::evidence::{Evidence, Violation, describe};
@@ -46,7 +45,7 @@ fn check_key(left: &Record, ops: &[&PutOp], writes: &Writes<'_>, evidence: &Evid
         |op: &&&PutOp| op.outcome == Outcome::Applied && !evidence.lost_in_memory.contains(&op.request);
     for op in ops.iter().filter(is_promised) {
         if !accounted.contains(&op.request) {
-            let text = format!("{} is neither there nor overwritten: left is {}", op.name(), describe(left));
+            let text = format!("{} is neither there nor overwritten: the final record is {}", op.name(), describe(left));
             violations.push(Violation::new(RULE, text));
         }
     }

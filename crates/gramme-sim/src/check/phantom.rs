@@ -1,7 +1,6 @@
-//! A read never shows a write that no client made, an altered value, or a write that was refused.
+//! Checks that a read never returns a write that no client made, an altered value, or a write that was refused.
 //!
-//! Nodes replace expired values by tombstones, which no client wrote. Each such tombstone has the stamp of a value of
-//! its key that had a time to live.
+//! The exception is the tombstones with which nodes replace expired values. Each must have the stamp of a value of its key that had a TTL.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::PutOp;
@@ -16,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub const RULE: &str = "phantom";
-/// A node never gives up a home sooner than this.
+/// A node never gives up on a home sooner than this.
 const SILENCE: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MIN);
 
 pub fn check(evidence: &Evidence) -> Vec<Violation> {
@@ -46,8 +45,7 @@ struct Known<'a> {
     burials: Burials<'a>,
 }
 
-/// The values that a node may have replaced by a tombstone: those with a time to live, by key, and the stamps that
-/// each was ever shown with.
+/// The values that a node may have replaced with a tombstone: those with a TTL, by key, and every stamp that each was observed with.
 struct Burials<'a> {
     mortal: BTreeMap<&'a Key, Vec<&'a PutOp>>,
     stamps: BTreeMap<RequestId, BTreeSet<Stamp>>,
@@ -72,8 +70,8 @@ impl<'a> Burials<'a> {
 
     fn is_one(&self, key: &Key, sibling: &Sibling) -> bool {
         let of_this = |op: &&PutOp| {
-            // If a write was tried twice, a node may replace one attempt before any client is shown it. A node tries twice
-            // by itself if the first home is silent.
+            // If a write was tried twice, a node may bury one attempt before any client sees it. A node retries by itself if the first home
+            // is silent.
             let took = op.returned.map(|at| Duration::from_nanos(at - op.invoked));
             let is_one = op.attempts.len() == 1 && took.is_some_and(|took| took < SILENCE);
             let shown = self.stamps.get(&op.request).filter(|_| is_one);

@@ -50,7 +50,7 @@ impl Rules<'_> {
         Some(format!("{} and {} got the same id", describe(other), describe(item)))
     }
 
-    /// Looks for a pop that passed over this item, although its coordinator must have read it.
+    /// Finds a pop that skipped this item, although its coordinator must have read it.
     fn overtaken(&self, item: &QueueOp) -> Option<String> {
         let is_at_majority = item.homes > self.evidence.layout.n() / 2;
         let passes = |pop: &&&QueueOp| {
@@ -68,7 +68,7 @@ impl Rules<'_> {
         let is_there = stored == Some(&item.value[..]);
         let is_popped =
             self.pops_of(item).any(|pop| pop.value == item.value && pop.outcome == Outcome::Applied);
-        // Of two entries that got the same id from two coordinators, only one shows.
+        // If two coordinators gave two entries the same id, only one is visible.
         let is_hidden = stored.is_some() && self.with_same_name(item).next().is_some();
         let what = match item.outcome {
             Outcome::NotApplied if is_there => "is in the queue",

@@ -1,6 +1,6 @@
-//! While nodes can reach each other, Redis clients see one Redis and no request fails. With faults the weaker rules of
-//! [`check_with_faults`] hold, and afterwards the strict ones again. A script's message is published once, if its
-//! writes count. The keyspace notifications of a key tell a possible story. No lock is left.
+//! Checks the history of the Redis clients. While nodes can reach each other, the cluster behaves like a single Redis and no request fails.
+//! During faults the weaker rules of [`check_with_faults`] hold, and afterwards the strict ones again. A script's message is published
+//! once, if its writes commit. Each key's keyspace notifications form a possible sequence. No lock is leaked.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::workload::redis::RedisHistory;
@@ -54,7 +54,7 @@ pub fn with_faults(history: &RedisHistory) -> Verdict {
     check(&history.work.operations, &history.final_reads.operations, clock_error)
 }
 
-/// In a healthy run a key gets `new`, other events, and one that ends it, again and again. Every lease ends.
+/// In a healthy run, a key's events repeat this cycle: `new`, other events, and one that removes the key. Every lease expires.
 fn wrong_event(history: &RedisHistory) -> Option<String> {
     let mut by_key: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let events =
@@ -78,7 +78,7 @@ fn wrong_event(history: &RedisHistory) -> Option<String> {
 
 const KEYSPACE: &str = "__keyspace@";
 
-/// Compares the messages of [`Script::Announce`], a token and a number each, with the replies of its runs.
+/// Compares the messages that [`Script::Announce`] published (a token and a number each) with the script's replies.
 fn wrong_message(history: &RedisHistory) -> Option<String> {
     let mut runs: BTreeMap<String, &Operation> = BTreeMap::new();
     for operation in history.operations() {

@@ -1,9 +1,8 @@
-//! When the cluster has converged and no hints are left, no home and no read shows anything that an acknowledged write
-//! replaced, whatever node, hint, message or old copy of a disk came back before. The checker compares only dots, so
-//! the rule also holds where clocks were stripped.
+//! Checks that replaced values stay replaced. Once the cluster has converged and no hints are left, no home or read has anything that an
+//! acknowledged write replaced, whichever node, hint, message or old disk image came back earlier. The checker compares only dots, so the
+//! rule also holds where clocks were stripped.
 //!
-//! If a home is declared lost, writes that it alone acknowledged are given up, and what they had replaced may show
-//! again.
+//! If a home is declared lost, writes that only it acknowledged are lost too, and what they had replaced may reappear.
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::{Writes, replaced_by};

@@ -1,8 +1,8 @@
-//! At the end, every node has finished every committed ring change. All nodes know the same last layout, and say that
-//! they read by it. Nodes that were removed in an orderly way have handed over all their data. No node keeps data of a
-//! partition of which it is no home. Two layouts never had the same number.
+//! Checks that every node has finished every committed ring change by the end. All nodes know the same final layout, and report that they
+//! read from it. Nodes that were removed gracefully have handed over all their data. No node keeps data of a partition for which it is not
+//! a home. No two layouts ever had the same number.
 //!
-//! The rule *convergence* compares the data of the homes, by the last layout.
+//! The *convergence* rule compares the homes' data, using the final layout.
 
 use crate::check::evidence::{Dump, Evidence, Violation};
 use gramme_core::change::Chain;
@@ -35,8 +35,8 @@ pub fn lost(chain: &Chain) -> BTreeSet<NodeId> {
     lost.filter(|node| chain.head().1.member(*node).is_none()).collect()
 }
 
-/// Whether a node was removed, has handed over all its data, and lost its disk after that (`was_lost`). It then takes
-/// itself for a home again until it learns otherwise. All other nodes refuse such a node, and the rules ignore it.
+/// Whether a node was removed, handed over all its data, and then lost its disk (`was_lost`). It believes that it is a home again until it
+/// learns otherwise. All other nodes refuse such a node, and the rules ignore it.
 pub fn is_stranger(chain: &Chain, first: &Arc<Layout>, dump: &Dump, dumps: &[Dump], was_lost: bool) -> bool {
     let Some(at) = chain.removed_at(dump.node) else { return false };
     let has_said_so = |by: &Dump| by.progress(dump.node, first).emptied >= at;

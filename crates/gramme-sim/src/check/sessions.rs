@@ -1,7 +1,6 @@
-//! A read with a token shows nothing older than the token. So a client reads its own writes, its reads never go back,
-//! and its writes follow its reads, per key and at any node. Homes strip clocks, so the checker compares values: the
-//! answer must show each value that the session was shown last, unless that value was overwritten, and no value that the
-//! session had seen overwritten.
+//! Checks session guarantees: a read with a token returns nothing older than the token. That gives read-your-writes, monotonic reads and
+//! writes-follow-reads, per key and at any node. Homes strip clocks, so the checker compares values: the response must have each value that
+//! the session last saw, unless it was overwritten, and no value that the session had seen overwritten.
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::history::{Found, GetOp};
@@ -49,7 +48,7 @@ fn judge(
     let ops = writes.of_key(&get.key);
     let has_hidden = |s: &Sibling| ops.iter().any(|op| op.request == s.request && op.may_have_hidden_dots());
     let is_twin = |s: &Sibling| writes.dots(s.request).len() > 1 || has_hidden(s);
-    // If a write that only memories held is lost, the writes that it replaced show again.
+    // If a write that was only in memory is lost, the writes that it replaced reappear.
     let lost: Vec<_> = ops.iter().filter(|op| evidence.lost_in_memory.contains(&op.request)).collect();
     let is_back = |s: &Sibling| lost.iter().any(|op| replaced_by(op, s.dot));
     let again =

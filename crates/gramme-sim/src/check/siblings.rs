@@ -1,6 +1,5 @@
-//! The number of siblings is bounded by the number of writes that no client has reconciled. Each write leaves at most
-//! one sibling, however often it was tried. A client that writes again with the context of its last answer replaces
-//! its own last write.
+//! Checks that the number of siblings is bounded by the number of unreconciled writes. Each write leaves at most one sibling, however often
+//! it was retried. A client that writes again with the context of its last response replaces its own last write.
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use gramme_core::RequestId;

@@ -1,11 +1,10 @@
-//! If a read begins after an acknowledged write, and so many homes answer it that one of them must have acknowledged
-//! the write, the read shows the write or one that replaced it. The checker counts homes as the answers report them,
-//! so a wrong number breaks the rule too.
+//! Checks that overlapping quorums see each other. If a read begins after an acknowledged write, and so many homes reply that one of them
+//! must have acknowledged the write, the read returns the write or one that replaced it. The checker uses the counts of homes in the
+//! responses, so a wrong count breaks the rule too.
 //!
-//! The rule also holds if a directory was emptied: a read merges the answer of such a home, but does not count it
-//! until the home has everything that the others have. Writes that only this home had acknowledged are left out. A
-//! node that was declared lost may still run and use its old ring, so the checker ignores what such a node
-//! coordinates.
+//! The rule also holds if a data directory was wiped: a read merges the reply of such a home, but does not count it until the home is
+//! refilled. Writes that only this home had acknowledged are excluded. A node that was declared lost may still run and use its old ring, so
+//! the checker ignores the requests that it coordinates.
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::history::{Found, GetOp, PutOp};

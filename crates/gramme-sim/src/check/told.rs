@@ -1,10 +1,8 @@
-//! The checkers of `gramme-check` judge real processes only by what their clients were told. This module lets them
-//! judge simulated nodes too. The checkers know no dots, so the module first replaces each dot by the name of its
-//! write.
+//! Applies the checkers of `gramme-check` to simulated nodes. Those checkers were written for real processes, and see only the responses
+//! that clients got. They know no dots, so this module first replaces each dot with the name of its write.
 //!
-//! It leaves out keys with a time to live and buckets in which the last write wins, because clocks decide what those
-//! show. It also leaves out keys that have lost a buffered write. If a key was overwritten more often than a record
-//! remembers, it allows a late retry to show up again (`docs/protocol.md#retries`).
+//! It skips keys with a TTL and `lww` buckets, because clocks decide their contents. It also skips keys that have lost a buffered write. If
+//! a key was overwritten more often than a record remembers, a late retry is allowed to reappear (`docs/protocol.md#retries`).
 
 use crate::check::Writes;
 use crate::check::evidence::{Evidence, Violation};
@@ -41,7 +39,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
         history.writes.extend(ops.iter().map(|op| told(op, number, ops, &writes, &names)));
         history.left.insert(number, left(evidence, key, &names));
     }
-    // With a tombstone, a node also removes the names of overwritten writes. A late retry of one of them then leaves a
+    // When a node reclaims a tombstone, it also drops the request ids of overwritten writes. A late retry of one of them then leaves a
     // false sibling (`docs/protocol.md#retries`).
     let deletes = evidence.history.puts.iter().filter(|op| op.is_delete());
     let mut forgetful: BTreeSet<&Key> = deletes.map(|op| &op.key).collect();
@@ -67,8 +65,8 @@ fn is_beyond_memory(of_key: &[&PutOp], writes: &Writes<'_>) -> bool {
     of_key.iter().any(|op| was_tried_twice(op, writes) && later(op) > SPENT_MAX)
 }
 
-/// Whether a write may have been made twice: because its client tried again, or because a node handed it to a home,
-/// got no answer, and then took the write itself.
+/// Whether a write may have been applied twice: because its client retried, or because a node forwarded it to a home, got no reply, and
+/// then coordinated it itself.
 fn was_tried_twice(op: &PutOp, writes: &Writes<'_>) -> bool {
     op.attempts.len() > 1 || writes.dots(op.request).len() > 1
 }
@@ -108,8 +106,8 @@ fn told(
 }
 
 fn left(evidence: &Evidence, key: &Key, names: &BTreeMap<RequestId, Name>) -> Left {
-    // Two copies of a retried write may lie at different nodes or in a counted hint store. Every reader joins the
-    // records and keeps one of the copies, so this function does the same.
+    // Two copies of a retried write may be at different nodes, or in a hint store that counts. Every reader joins the records and keeps one
+    // of the copies, so this function does the same.
     let mut left = evidence.left_of(key);
     left.collapse_retries();
     let live = left.siblings().iter().filter(|sibling| matches!(sibling.content, Content::Value(_)));

@@ -1,4 +1,4 @@
-//! A watch waits until its timeout unless the key changes, and does not sleep through a write that all homes have.
+//! Checks that a watch waits until its timeout unless the key changes, and does not miss a write that all homes have.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::PutOp;
@@ -22,7 +22,7 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
 
 /// Returns a write that began after the watch, and that every home had on disk while the watch was waiting.
 fn missed_write<'e>(evidence: &'e Evidence, watch: &IdleWatch, waits_until: u64) -> Option<&'e PutOp> {
-    // Otherwise the watching home may be none of those that have the write.
+    // Otherwise the watching home may not be among those that have the write.
     let has_same_homes = evidence.layout == evidence.ring.first && !evidence.claims.disk_lost;
     let is_everywhere = |op: &PutOp| {
         op.done

@@ -15,7 +15,7 @@ pub struct Seeds {
     pub first: u64,
     pub count: u64,
     pub threads: usize,
-    /// Whether the batch ends with the first failure.
+    /// Whether the batch stops at the first failure.
     pub until_failure: bool,
 }
 
@@ -44,7 +44,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Returns the events that a batch of this size should have met, and did not.
+    /// Returns the events that a batch of this size should have covered, but did not.
     pub fn missing(&self) -> Vec<&'static str> {
         coverage::missing(self.runs, &self.counts)
     }
@@ -74,7 +74,7 @@ impl Outcome {
     }
 }
 
-/// What kind of runs a batch has.
+/// How the runs of a batch are planned and checked.
 #[derive(Clone, Copy)]
 pub struct Kind<'a> {
     /// The function that makes the plan of a seed.
@@ -83,7 +83,7 @@ pub struct Kind<'a> {
     pub also: fn(&Evidence, &Facts) -> Vec<Violation>,
 }
 
-/// Ordinary runs: the seed draws the whole plan, and there is no additional checker.
+/// Ordinary runs: the whole plan is generated from the seed, and there is no additional checker.
 pub const DRAWN: Kind<'static> = Kind { plan: &Plan::of, also: |_, _| Vec::new() };
 
 /// Runs seeds until all are done or `stop` returns true. After each run it calls `progress` with the results so far,
@@ -132,7 +132,7 @@ pub fn one(plan: &Plan, trace: Trace) -> Verdict {
     one_and(plan, trace, DRAWN.also)
 }
 
-/// Like [`one`], with the additional checker `also`.
+/// Like [`run_one`], with an additional checker.
 pub fn one_and(plan: &Plan, trace: Trace, also: fn(&Evidence, &Facts) -> Vec<Violation>) -> Verdict {
     quiet_panics();
     catch_unwind(AssertUnwindSafe(|| plan.run_and(trace, also))).unwrap_or_else(|cause| {
