@@ -1,9 +1,8 @@
-//! Does a copy of data still hold every write that it ever acknowledged? Only then does its "not found" count
-//! (`docs/protocol.md#refill`). All the rules are in this file. Replicas and the server store the state that the
-//! rules need, and send the questions to other nodes. In the simulator, simulated nodes do the server's part.
+//! Tracks whether a replica still holds every write that it has acknowledged. Only then does its "not found" count
+//! (`docs/protocol.md#refill`). This file has all the rules. Replicas and the server (or a simulated node) persist the state and query the
+//! other nodes.
 //!
-//! The state of a home's copy of a partition. The first line that applies decides. "Its row" is the row in which the
-//! node stores what it knows of the copy:
+//! The state of a replica is given by the first line that applies. "Its row" is the row in which the node stores the replica's metadata:
 //!
 //! ```text
 //! since the start, other homes have yet to say what they remember of it    Unverified, for 2 s at most
@@ -13,8 +12,8 @@
 //! its row: it never lost anything                                          as the node's data directory is
 //! ```
 //!
-//! The state of a data directory. Each directory has a [`StoreId`], chosen when the directory is created. Every node
-//! remembers which directories each peer has shown, and tells the peer at each handshake. These answers decide:
+//! A data directory has a state too. It gets a [`StoreId`] when it is created. Every node remembers which store ids each peer has
+//! presented, and reports them to that peer in every handshake. These reports determine the state:
 //!
 //! ```text
 //! new, and some member has yet to say that it knows no other directory of this node    Unverified
@@ -23,12 +22,12 @@
 //! all partitions were refilled since                                                   Complete
 //! ```
 //!
-//! A copy has lost something, and begins a new generation to be refilled, when
+//! A replica has lost data, and starts a new generation with a refill, when
 //! - its node's directory becomes Refilling,
-//! - another home remembers more of the copy than the copy itself knows (`HomeCopy::has_forgotten`),
-//! - a peer shows a write that this home has named under its present incarnation and does not know,
-//! - a row that stores what the copy has seen or removed is garbled, or
-//! - the copy holds a write that the cluster has declared void.
+//! - another home remembers more about it than it knows itself (`HomeCopy::has_forgotten`),
+//! - a peer has a write from this replica's current incarnation that the replica does not know,
+//! - a row that records what the replica has seen or reclaimed is corrupt, or
+//! - it holds a write that the cluster has declared void.
 
 use crate::env::Mono;
 use gramme_core::limits::CHECK_MS;
@@ -38,8 +37,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Whether a copy of data holds everything that it ever acknowledged. The copy is a home's copy of a partition,
-/// or a node's data directory.
+/// Whether a replica or a data directory still holds every write that it has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataState {
     /// It holds everything, so its "not found" counts.
@@ -48,11 +46,11 @@ pub enum DataState {
     Unverified,
     /// Its node has become a home of the partition and pulls the data from the other homes.
     Filling,
-    /// It has lost something, and pulls everything again from the other homes.
+    /// It has lost data, and is pulling everything again from the other homes.
     Refilling,
 }
 
-/// The state of a home's copy of one partition, as stored in its row.
+/// The state of a replica, as stored in its metadata row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HomeCopy {
     /// Grows with each loss. What the copy reported in earlier generations no longer counts.
@@ -64,7 +62,7 @@ pub(crate) struct HomeCopy {
 }
 
 impl HomeCopy {
-    /// Begins a generation of a copy. The copy has not yet pulled anything in it.
+    /// Starts a new generation, in which nothing has been pulled yet.
     pub(crate) fn begin(generation: u64, state: DataState) -> HomeCopy {
         HomeCopy { generation, state, pulled_from: BTreeSet::new() }
     }
@@ -86,8 +84,8 @@ impl HomeCopy {
         co_homes.iter().filter(is_awaited).copied().collect()
     }
 
-    /// Whether another home remembers more of this copy than the copy knows itself. `has_seen` says whether the copy
-    /// has durably seen everything up to a frontier.
+    /// Whether another home remembers more about this replica than the replica knows itself. `has_seen` checks whether the replica has
+    /// durably seen everything up to a frontier.
     pub(crate) fn has_forgotten(
         &self,
         remembered: &Remembered,
@@ -96,15 +94,15 @@ impl HomeCopy {
         match remembered.generation.cmp(&self.generation) {
             Ordering::Greater => true,
             Ordering::Equal => !has_seen(&remembered.bases),
-            // A copy that began this generation because of a loss knows of the earlier one. A copy that never
-            // lost anything has no earlier one, so the other home remembers another directory.
+            // An older generation is expected after a loss. But a replica that never lost anything has no older generation, so the other
+            // home must remember a different directory.
             Ordering::Less => self.never_lost_anything(),
         }
     }
 }
 
-/// Which other homes have said, since the start of the process, what they remember of a copy. Their answers show if
-/// somebody has replaced the data directory by an older copy of the same directory.
+/// Tracks which other homes have reported, since the process started, what they remember of a replica. Their reports reveal whether the
+/// data directory was replaced with an older backup of itself.
 #[derive(Debug)]
 pub(crate) struct Verification {
     started_at: Mono,
@@ -117,13 +115,12 @@ impl Verification {
         Verification { started_at: now, heard: BTreeSet::new(), is_over: false }
     }
 
-    /// Notes that another home has said what it remembers, or that everything was pulled from it.
+    /// Records that another home has reported what it remembers, or that everything was pulled from it.
     pub(crate) fn heard(&mut self, home: NodeId) {
         self.heard.insert(home);
     }
 
-    /// Whether all other homes have said what they remember, or this copy has waited long enough for them. It waits
-    /// less long for homes that are not connected.
+    /// Whether all other homes have reported, or the wait has timed out. The timeout is shorter if none of the missing homes is connected.
     pub(crate) fn is_over(
         &mut self,
         now: Mono,
@@ -144,26 +141,24 @@ impl Verification {
 
 /// A node's data directory.
 ///
-/// A Complete directory becomes Refilling when a peer says that it knows this node by another directory: this one
-/// lacks the writes that the other has acknowledged. After a refill the node remembers the other directories, so if a
-/// peer names one of them again, nothing changes.
+/// A Complete directory becomes Refilling when a peer reports a different store id for this node, because the writes acknowledged from that
+/// directory are missing here. The node remembers such store ids, so hearing one again does not trigger another refill.
 ///
-/// A new cluster may begin without machines that never started. Most members must have met the directory, and
-/// none of them may have heard anything from the missing ones. The node waits for a member that has run, even if
-/// that member is down: it may be the only one that knows what this node had before its disk was lost.
+/// A new cluster can start without members that have never run. A majority must have seen this directory, and none of them may have heard
+/// from the missing members. A member that has run is awaited even if it is down: it may be the only one that knows what this node had
+/// before it lost its disk.
 ///
-/// Members change with the ring. The node does not wait for removed members. A Complete directory stays so when
-/// members join: they cannot have known an earlier one.
+/// Removed members are not awaited. A Complete directory stays Complete when members join, because they cannot have known an earlier one.
 #[derive(Clone, Debug)]
 pub struct Directory {
     store: StoreId,
     state: DataState,
     /// The other members, by the newest layout that this node knows.
     others: BTreeSet<NodeId>,
-    /// Members that have said since the start of the process that they know no other directory of this node.
+    /// Members that have confirmed, since the process started, that they know no other directory of this node.
     agreed: BTreeSet<NodeId>,
     hearsay: Hearsay,
-    /// The other directories by which peers have known this node, oldest first.
+    /// The other store ids that peers have reported for this node, oldest first.
     elsewhere: Vec<StoreId>,
     /// The shards that have pulled everything again since this directory became Refilling.
     refilled: BTreeSet<usize>,
@@ -179,7 +174,7 @@ pub struct Hearsay {
     pub agreeing: BTreeSet<NodeId>,
 }
 
-/// The directories of a peer that this node remembers: the first that it showed, and the last one that differs.
+/// The store ids that this node remembers for a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownStores {
     pub first: StoreId,
@@ -210,7 +205,7 @@ impl Directory {
         self.state
     }
 
-    /// The other directories by which peers have known this node, oldest first.
+    /// The other store ids that peers have reported for this node, oldest first.
     pub fn elsewhere(&self) -> &[StoreId] {
         &self.elsewhere
     }
@@ -225,10 +220,9 @@ impl Directory {
         self.peers.get(&peer).copied()
     }
 
-    /// Handles a handshake in which a peer shows the directory `shown`. Returns what to remember of the peer, which
-    /// the caller passes to [`Directory::remember`] once it is durable. Also returns the directory by which the
-    /// caller then tells the peer that this node knows it: another than `shown` if there is one, or else `shown`.
-    /// `None` if this node has never met the peer.
+    /// Handles a handshake in which a peer presents the store id `shown`. Returns what to remember about the peer, which the caller passes
+    /// to [`Directory::remember`] once it is durable. Also returns the store id to report back: one that differs from `shown` if there is
+    /// one, otherwise `shown`, or `None` if the peer is new to this node.
     pub fn meet(&self, peer: NodeId, shown: StoreId) -> (KnownStores, Option<StoreId>) {
         match self.stores_of(peer) {
             None => (KnownStores { first: shown, other: None }, None),
@@ -243,7 +237,7 @@ impl Directory {
         self.peers.insert(peer, known);
     }
 
-    /// Notes by which directory a peer knows this node. Returns whether the caller must store the new state.
+    /// Records the store id that a peer remembers for this node. Returns whether the caller must persist the new state.
     pub fn told(&mut self, peer: NodeId, remembered: Option<StoreId>) -> bool {
         let before = (self.state, self.elsewhere.len());
         match remembered {
@@ -254,8 +248,7 @@ impl Directory {
                 self.refilled.clear();
                 self.agreed.remove(&peer);
             }
-            // This node has heard of that directory before. It has pulled everything since, or will do so before it
-            // is Complete again.
+            // This store id is already known, and the refill for it has finished or is in progress.
             Some(other) if other != self.store => {}
             _ => {
                 self.agreed.insert(peer);
@@ -265,8 +258,7 @@ impl Directory {
         before != (self.state, self.elsewhere.len())
     }
 
-    /// Takes the other members of the ring, and what is known of them. Returns whether the caller must store the new
-    /// state.
+    /// Updates the other members of the ring, and what is known about them. Returns whether the caller must persist the new state.
     pub fn members_are(&mut self, others: BTreeSet<NodeId>, hearsay: Hearsay) -> bool {
         (self.others, self.hearsay) = (others, hearsay);
         self.verify()
@@ -286,8 +278,7 @@ impl Directory {
         is_last
     }
 
-    /// Goes back to the stored state `before`, because the disk has refused to store a change to Complete. Any
-    /// other state is safe even if it was not stored.
+    /// Reverts to the persisted state `before` after a failure to persist Complete. Any other state is safe without being persisted.
     pub fn was_not_stored(&mut self, before: DataState) {
         if self.state == DataState::Complete {
             self.state = before;
@@ -310,8 +301,8 @@ impl Directory {
         is_verified
     }
 
-    /// Whether most members are connected and have met this directory, and neither they nor this node have ever heard
-    /// anything from the others.
+    /// Whether a majority of the members is connected and has seen this directory, and neither they nor this node have ever heard from the
+    /// rest.
     fn may_begin(&self) -> bool {
         let is_here = |node: &&NodeId| self.agreed.contains(node) && self.hearsay.agreeing.contains(node);
         let (here, missing): (Vec<_>, Vec<_>) = self.others.iter().partition(is_here);

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// A point of a monotonic clock, in nanoseconds since the process, or the simulated node, was started.
+/// A monotonic instant, in nanoseconds since the process or simulated node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mono(pub u64);
 
@@ -55,34 +55,31 @@ impl Sub<Duration> for Mono {
     }
 }
 
-/// Something that reaches a shard from outside. Code that matches on an event names every variant.
+/// An input to a shard. Match on it without a wildcard arm.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A peer has sent a message.
     Message {
-        /// The sender, as its handshake proved.
+        /// The sender, authenticated by the handshake.
         from: NodeId,
-        /// The number of the connection. Each connection gets a new number, so that the node never judges one
-        /// connection by delays that it measured on another.
+        /// A unique connection number, so that delays measured on one connection are never applied to another.
         connection: u64,
         message: Message,
     },
-    /// This peer is connected: messages to it leave from now on.
+    /// The peer is connected, so messages can be sent to it.
     PeerUp(NodeId),
-    /// The last connection to this peer has closed. Messages that were on their way may or may not have arrived, and
-    /// no answer to them will.
+    /// The last connection to the peer has closed. Messages in flight may or may not have arrived, and will get no reply.
     PeerDown(NodeId),
-    /// Another shard of this process has news for all shards.
+    /// A message from another shard of this process.
     Fact(Fact),
 }
 
-/// News that one shard sends to the other shards of its process.
+/// A message between the shards of one process.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fact {
-    /// The bucket settings in force. Only shard 0 sends them.
+    /// The current bucket settings. Only shard 0 sends them.
     Buckets(Buckets),
-    /// The roots of a peer's hash trees. Every shard compares those of the partitions that it owns. Only shard 0
-    /// sends them.
+    /// The roots of a peer's Merkle trees. Each shard compares those of its own partitions. Only shard 0 sends them.
     Roots {
         from: NodeId,
         /// Whether the peer wants this node's roots in return.
@@ -92,31 +89,30 @@ pub enum Fact {
     },
     /// The new state of this node's data directory. The server sends it after its handshakes.
     Directory(DataState),
-    /// Digests of the writes that a peer has seen. Every shard answers for the partitions that it owns. Only shard 0
-    /// sends them.
+    /// Digests of a peer's seen clocks. Each shard replies for its own partitions. Only shard 0 sends them.
     Digests {
         from: NodeId,
-        /// The correlation number that the answers must carry.
+        /// The correlation id that the replies must carry.
         correlation: u64,
         /// One digest for each partition that the peer compares.
         digests: Arc<[Digest]>,
     },
     /// The layouts that all shards must use from now on. Only shard 0 sends them.
     Layouts(Arc<NewLayouts>),
-    /// A shard's report of how far it has switched to new layouts. Only shard 0 uses the report.
+    /// A shard's progress in switching to new layouts. Only shard 0 uses it.
     Report(SwitchReport),
-    /// A peer uses other layouts than this node. Only shard 0 acts on this.
+    /// A peer uses different layouts than this node. Only shard 0 acts on this.
     Differs(NodeId),
-    /// A peer refuses this node because the node was removed from the cluster. The server sends this after a
-    /// handshake. A shard ignores this while most members are connected.
+    /// A peer has rejected this node as removed from the cluster. The server sends this after a handshake. A shard ignores it while a
+    /// majority of the members is connected.
     Removed,
-    /// A peer's port refuses connections, so its process has ended. The server sends this to the shard that has dialed.
+    /// A peer's port refuses connections, so its process has exited. The server sends this to the shard that dialed.
     Stopped(NodeId),
     /// A message about a round, for one shard.
     Transact(Box<Letter>),
 }
 
-/// A message about a round, on its way between two shards of a process.
+/// A message about a round, in transit between two shards of one process.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Letter {
     pub from: Address,
@@ -124,7 +120,7 @@ pub struct Letter {
     pub deadline: Mono,
 }
 
-/// What a node tells its [`Runtime`] of the ring.
+/// The ring as a node reports it to its [`Runtime`].
 #[derive(Clone, Debug)]
 pub struct Ring {
     pub reads: Arc<Layout>,
@@ -139,11 +135,11 @@ pub struct Ring {
     pub unheard: BTreeSet<NodeId>,
     /// The connected peers that have not heard of the `unheard` members either; empty if there are none.
     pub agreeing: BTreeSet<NodeId>,
-    /// The peers whose releases have no rounds, by what they last said. While there is one, Redis commands run without locks.
+    /// The peers whose last reported release does not support rounds. While there are any, Redis commands run without locks.
     pub without_rounds: BTreeSet<NodeId>,
 }
 
-/// The users of the cluster, and the level of its formats.
+/// The cluster's users and format level.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accounts {
     /// The level whose formats the cluster uses ([`gramme_core::gossip::level`]).
@@ -157,10 +153,9 @@ pub struct Accounts {
 /// The name and the address of a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// The name that people use.
+    /// The human-readable name.
     pub name: String,
-    /// The address at which the peer accepts connections of other nodes, `host:port`: as the peer itself reports it,
-    /// or else as the layout has it.
+    /// The peer's `host:port` for node-to-node connections: the address that it advertises, or else the one in the layout.
     pub address: String,
 }
 
@@ -188,13 +183,13 @@ impl Env {
         self.runtime.wall_ms()
     }
 
-    /// Cluster time, in milliseconds since 1970: what most members' clocks say. Stamps and expiry use this time.
+    /// Cluster time, in milliseconds since 1970: the time according to a majority of the members. Stamps and expiry use it.
     pub fn time_ms(&self) -> u64 {
         self.clocks.borrow().time_ms(self.wall_ms(), self.now())
     }
 
-    /// The time up to which expired values count as deleted if nodes leave them alone for `after_ms`, in milliseconds
-    /// since 1970. It is 0, and no value counts as deleted, while this node is not sure of the time.
+    /// The cutoff up to which expired values count as deleted, given a grace period of `after_ms`, in milliseconds since 1970. While this
+    /// node is unsure of the time it is 0, so that no value counts as deleted.
     pub(crate) fn past_ms(&self, after_ms: u64) -> u64 {
         if self.clocks().is_sure() { self.time_ms().saturating_sub(after_ms) } else { 0 }
     }
@@ -224,17 +219,17 @@ impl Env {
         self.runtime.send(to, message)
     }
 
-    /// Waits until something has happened, then moves up to `max` events into `events`, in order of arrival.
+    /// Waits for an event, then moves up to `max` events into `events`, in order of arrival.
     pub async fn recv_many(&self, events: &mut Vec<Event>, max: usize) {
         poll_fn(|cx| self.runtime.poll_events(cx, events, max)).await;
     }
 
-    /// See [`Runtime::tell_shards`].
+    /// See [`Runtime::notify_shards`].
     pub fn tell_shards(&self, fact: Fact) {
         self.runtime.tell_shards(fact);
     }
 
-    /// See [`Runtime::tell_shard`].
+    /// See [`Runtime::notify_shard`].
     pub fn tell_shard(&self, shard: usize, fact: Fact) {
         self.runtime.tell_shard(shard, fact);
     }
@@ -284,12 +279,12 @@ impl Env {
         self.runtime.memory()
     }
 
-    /// See [`Runtime::ring_is`].
+    /// See [`Runtime::set_ring`].
     pub fn ring_is(&self, ring: Arc<Ring>) {
         self.runtime.ring_is(ring);
     }
 
-    /// See [`Runtime::accounts_are`].
+    /// See [`Runtime::set_accounts`].
     pub fn accounts_are(&self, accounts: Accounts) {
         self.runtime.accounts_are(accounts);
     }
@@ -299,7 +294,7 @@ impl Env {
         self.runtime.notifications()
     }
 
-    /// See [`Runtime::notifications_are`].
+    /// See [`Runtime::set_notifications`].
     pub fn notifications_are(&self, setting: Notifications) {
         self.runtime.notifications_are(setting);
     }
@@ -313,7 +308,7 @@ impl Env {
 /// A future that a shard runs or waits for.
 pub type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The clock, network, disk and randomness that a node needs; see the module.
+/// The clock, network, disk and randomness that a node needs.
 pub trait Runtime: 'static {
     /// The monotonic clock.
     fn now(&self) -> Mono;
@@ -331,20 +326,20 @@ pub trait Runtime: 'static {
     /// Runs a task on this shard, until the task or the process ends. `name` is for logs and traces.
     fn spawn(&self, name: &'static str, task: Task);
 
-    /// Queues a message for a peer and never waits. `false` says that no byte of it left or will leave this
-    /// node: there is no connection, or its queue is full. `true` promises nothing.
+    /// Queues a message for a peer without blocking. `false` guarantees that none of it is ever sent: there is no connection, or the queue
+    /// is full. `true` does not guarantee delivery.
     fn send(&self, to: NodeId, message: Message) -> bool;
 
     /// Moves up to `max` events into `events`, in order of arrival; wakes the task once there are any.
     fn poll_events(&self, cx: &mut Context<'_>, events: &mut Vec<Event>, max: usize) -> Poll<()>;
 
-    /// Sends news to every other shard of this process, which receives it as [`Event::Fact`].
+    /// Sends a fact to every other shard of this process, which receives it as [`Event::Fact`].
     fn tell_shards(&self, fact: Fact);
 
-    /// Sends news to one other shard of this process. It is never lost.
+    /// Sends a fact to one other shard of this process. Delivery is guaranteed.
     fn tell_shard(&self, shard: usize, fact: Fact);
 
-    /// Returns a future that resolves once the shard's other tasks have had a turn, so that queued messages have left.
+    /// Yields to the shard's other tasks, so that queued messages get sent.
     fn yield_now(&self) -> Task {
         self.sleep_until(self.now() + Duration::from_micros(1))
     }
@@ -352,7 +347,7 @@ pub trait Runtime: 'static {
     /// Runs a slow script on a thread of its own. Drops the work if no thread can be started.
     fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// Whether the shard stands still while such a thread works. That keeps a simulation reproducible.
+    /// Whether the shard blocks while such a thread runs, which keeps a simulation deterministic.
     fn waits_for_threads(&self) -> bool {
         true
     }
@@ -378,25 +373,23 @@ pub trait Runtime: 'static {
     /// The storage engine that this node uses.
     fn engine(&self) -> &dyn AnyEngine;
 
-    /// The memory of the process. Every write asks for it, so it must be cheap.
+    /// The memory usage of the process. Called for every write, so it must be cheap.
     fn memory(&self) -> Memory {
         Memory::UNLIMITED
     }
 
-    /// Tells the runtime which layouts this node uses from now on, and which nodes may be its peers. Only shard 0
-    /// calls this, at its start and at every change.
+    /// Sets the layouts that this node uses, and the nodes that may be its peers. Only shard 0 calls this, at startup and on every change.
     fn ring_is(&self, ring: Arc<Ring>);
 
-    /// Tells the runtime who the users of the cluster are, and which formats it uses. Only shard 0 calls this, at its
-    /// start and at every change.
+    /// Sets the cluster's users and format level. Only shard 0 calls this, at startup and on every change.
     fn accounts_are(&self, _accounts: Accounts) {}
 
-    /// The setting for keyspace notifications. Every write asks for it, so it must be cheap.
+    /// The keyspace notification setting. Called for every write, so it must be cheap.
     fn notifications(&self) -> Notifications {
         Notifications::default()
     }
 
-    /// Changes that setting for all shards at once. Only shard 0 calls this, at its start and at every change.
+    /// Changes that setting for all shards at once. Only shard 0 calls this, at startup and on every change.
     fn notifications_are(&self, _setting: Notifications) {}
 
     /// Reports an event that is worth counting: as metrics in production, as coverage in the simulator.

@@ -1,9 +1,9 @@
-//! The entry points of a shard, for the server, the simulator and the peers.
+//! The entry points of a shard, for the server, the simulator and peers. This file opens a shard, starts its tasks and dispatches client
+//! calls.
 //!
 //! ```text
-//! mod     opens a shard, starts its tasks, and answers calls
-//! heard   takes messages and news, and keeps the shard's heartbeat
-//! serve   answers peers
+//! events  handles incoming events, and runs the shard's heartbeat
+//! serve   serves requests from peers
 //! status  reports the state of the shard to administrators
 //! ```
 
@@ -31,14 +31,12 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The future result of a node's work. It is boxed, so that the code behind it is compiled with this crate, and
-/// not again with each crate that waits for it.
+/// A boxed future. Boxing ensures that the code behind it is compiled once with this crate, not again in every crate that awaits it.
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
 
 impl Node {
-    /// Opens the shard: reads its seen clocks and bucket settings back, and gives every partition replica a new
-    /// incarnation, durable in one batch before this resolves. On a full disk the shard opens for reads alone: it
-    /// takes no write before that batch is durable.
+    /// Opens the shard: loads its seen clocks and bucket settings, and gives every replica a new incarnation in one batch, which is durable
+    /// before this resolves. On a full disk the shard opens read-only, and accepts no writes until that batch is durable.
     pub fn open(env: Env, options: Options) -> Pending<Result<Node, EngineError>> {
         Box::pin(async move {
             let node = Node::opened(env, options).await?;
@@ -54,7 +52,7 @@ impl Node {
         })
     }
 
-    /// Serves peers and does background work for ever. The caller spawns this once the shard is open.
+    /// Serves peers and runs background work forever. The caller spawns this once the shard is open.
     pub fn run(self) -> Pending<()> {
         Box::pin(self.serve_for_ever())
     }
@@ -90,8 +88,8 @@ impl Node {
         }
     }
 
-    /// Serves one call and resolves with its answer. A change continues even if the caller drops the future, because a
-    /// node never abandons a put that it has appended.
+    /// Serves one call and resolves to its response. A write continues even if the caller drops the future, because a node never abandons a
+    /// put that it has appended.
     pub fn call(&self, call: Call) -> Pending<Response> {
         let node = self.clone();
         Box::pin(async move {
@@ -211,7 +209,7 @@ impl Node {
         })
     }
 
-    /// Has Redis commands run, for a client of this shard. For `emptied` see [`Call::emptied`].
+    /// Submits a run of Redis commands for a client of this shard. For `emptied` see [`Call::emptied`].
     pub fn submit(
         &self,
         run: Run,
@@ -229,7 +227,7 @@ impl Node {
         Response::Ring(Box::new(ring::status::status(self)))
     }
 
-    /// Runs a change of the ring on a task of its own, which continues even if the caller drops the future.
+    /// Runs an admin operation in its own task, which continues even if the caller drops the future.
     async fn change(
         &self,
         name: &'static str,
@@ -277,11 +275,11 @@ impl Node {
             node.leave();
             rest.finish().await;
         });
-        // A put's task always answers before it ends. The answer is missing only if the shard itself ends.
+        // The put's task always sends a result, unless the shard itself stops.
         answered.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable)))
     }
 
-    /// Refuses new calls; resolves once those in flight have been answered and everything is durable.
+    /// Refuses new calls, and resolves once those in flight have completed and everything is durable.
     pub fn drain(&self) -> Pending<()> {
         let node = self.clone();
         Box::pin(async move { node.finish().await })

@@ -1,14 +1,14 @@
-//! Background work that makes a node's copies complete and equal to the copies of the other homes.
+//! Background repair and cleanup, which keeps a node's replicas complete and in sync with the other homes.
 //!
 //! ```text
-//! exchange  homes of a partition compare what they have seen, and pull what they lack
-//! handoff   a fallback hands its hints over to the homes
-//! trees     homes compare hash trees and reread their rows
-//! mend      a home overwrites rows that it cannot read with what the other nodes hold
-//! reclaim   a home removes tombstones and expired values that every home has seen
-//! expiry    a home replaces expired values that cannot be removed by tombstones
-//! unite     a home replaces the siblings of a large collection with one
-//! closing   homes close the holes that crashes leave, which keep tombstones from being removed
+//! exchange  anti-entropy: homes compare seen clocks, and pull the writes that they lack
+//! handoff   hinted handoff: a fallback delivers its hints to the homes
+//! trees     homes compare Merkle trees, and scrub their rows
+//! mend      repairs unreadable rows from the other nodes
+//! reclaim   removes tombstones and expired values that every home has seen
+//! expiry    replaces expired values that cannot be reclaimed with tombstones
+//! unite     merges the siblings of a large collection into one
+//! closing   closes the holes that crashes leave in seen clocks, which block reclaiming
 //! ```
 
 pub(crate) mod closing;

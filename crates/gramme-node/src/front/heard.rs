@@ -1,4 +1,4 @@
-//! Takes the messages and the news that reach a shard, and keeps its heartbeat.
+//! Handles the events that reach a shard, and runs its heartbeat.
 
 use crate::coordinate;
 use crate::data_state::DataState;
@@ -110,7 +110,7 @@ impl Node {
     }
 }
 
-/// Takes the new state of this node's data directory. If it has lost data, this shard refills all its home replicas.
+/// Handles a new state of the data directory. After data loss, the shard refills all its replicas.
 fn directory_is(node: &Node, state: DataState) {
     let before = node.0.directory.replace(state);
     if state != DataState::Refilling || before == DataState::Refilling {
@@ -120,8 +120,7 @@ fn directory_is(node: &Node, state: DataState) {
         commit::forget(node);
     }
     for (_, replica) in node.homes() {
-        // If the store refuses this, it refuses clients' writes too. The replica's "not found" no longer counts in
-        // either case.
+        // If the store refuses this, it refuses client writes too. Either way, the replica's "not found" no longer counts.
         let _ = replica.begin_refill(0);
     }
     refill::continue_all(node);

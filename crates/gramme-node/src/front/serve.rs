@@ -1,7 +1,7 @@
-//! Serves the requests of peers. The receive loop serves most of them, without waiting. A request that must wait for
-//! the disk continues in a task of its own, so that it does not delay the others.
+//! Serves requests from peers. Most are handled inline in the receive loop. A request that must wait for the disk gets its own task, so
+//! that it does not delay the others.
 //!
-//! A node refuses a read, a list or a forwarded put that comes too late, but takes a merge however late it comes.
+//! A read, listing or forwarded put is refused after its deadline, but a merge is accepted however late it arrives.
 
 use crate::coordinate::{confirm_here, watch_here};
 use crate::env::{Fact, Mono};
@@ -35,7 +35,7 @@ pub(crate) fn serve(
         move |said: PeerReply| reply(&node, from, correlation, partition, said)
     };
     match request {
-        // The node has answered the first copy of this message, or will.
+        // A duplicate: the first copy gets the reply.
         _ if is_for_once(&request) && !node.0.once.borrow_mut().is_first(from, correlation) => {}
         PeerRequest::Transact { shard, message } => {
             transact::receive(node, Address { node: from, shard }, *message, deadline)
@@ -178,7 +178,7 @@ pub(crate) fn serve(
     }
 }
 
-/// Whether a request must have no effect if the network delivers it a second time.
+/// Whether a duplicate of this request must be ignored.
 fn is_for_once(request: &PeerRequest) -> bool {
     match request {
         PeerRequest::Transact { message, .. } => matches!(**message, Transact::Commit(_)),
@@ -196,7 +196,7 @@ fn serve_read(
     later(node, "read", answer, async move |node| read(node, partition, &key, base).await)
 }
 
-/// Answers a request that may have to wait for the disk. Refuses it if too many requests are waiting already.
+/// Serves a request that may have to wait for the disk. Refuses it if too many are already waiting.
 fn later(
     node: &Node,
     name: &'static str,
@@ -217,9 +217,8 @@ fn is_overloaded(node: &Node) -> bool {
     is_full
 }
 
-/// Whether this node must refuse a client's write, because the write uses older layouts than the node has adopted. A
-/// new home that has already pulled everything from this node would not get the write
-/// (`docs/protocol.md#ring-changes`).
+/// Whether a client's write must be refused because it uses older layouts than this node has adopted. A new home that has already pulled
+/// everything from this node would miss the write (`docs/protocol.md#ring-changes`).
 fn is_fenced(node: &Node, from: NodeId, fence: u64) -> bool {
     let mine = node.live().fence();
     if fence == 0 || fence == mine {
@@ -246,6 +245,6 @@ fn forward(
 
 fn reply(node: &Node, to: NodeId, correlation: u64, partition: PartitionId, said: PeerReply) {
     let (sent_ns, body) = (node.0.env.now().0, said.into());
-    // If the answer cannot be sent, the peer's question times out.
+    // If the reply cannot be sent, the peer's request times out.
     let _ = node.0.env.send(to, Message { correlation, partition, remaining_us: 0, sent_ns, body });
 }

@@ -54,8 +54,8 @@ impl Node {
     }
 }
 
-/// Returns the keys with several values of which this node is the first home that is up. In a bucket in which the last
-/// writer wins, readers see one value whatever is stored.
+/// Counts, per bucket, the keys with siblings for which this node is the first reachable home. Last-write-wins buckets are skipped, because
+/// their readers always see one value.
 fn conflicts(node: &Node) -> Vec<BucketConflicts> {
     let mut found: BTreeMap<String, BucketConflicts> = BTreeMap::new();
     for (row, values) in node.0.store.conflicts().rows() {
@@ -73,7 +73,7 @@ fn conflicts(node: &Node) -> Vec<BucketConflicts> {
     found.into_values().collect()
 }
 
-/// Returns the busiest large collections of which this node is the first home that is up.
+/// Returns the busiest large collections for which this node is the first reachable home.
 fn busy(node: &Node) -> Vec<BusyCollection> {
     let mut busy = node.0.store.busy_collections();
     busy.retain(|one| is_first_home(node, &one.key));
@@ -81,7 +81,7 @@ fn busy(node: &Node) -> Vec<BusyCollection> {
     busy
 }
 
-/// Whether this node is the first home of a key that is up.
+/// Whether this node is the key's first reachable home.
 fn is_first_home(node: &Node, key: &Key) -> bool {
     let live = node.live();
     let homes = live.reads().homes(node.partition_of(key));

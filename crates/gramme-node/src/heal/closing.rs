@@ -3,20 +3,18 @@
 //! reach some homes or none. The frontier cannot advance beyond the hole, and the partition's tombstones wait.
 //!
 //! ```text
-//! every home      counts the holes that stay open, and shows them. The first home of the preference list leads. If a
-//!                 hole still stays open, the next homes lead too: the first may have removed the tombstone that names
-//!                 the hole
-//! the leader      Survey: asks every node whether it uses the incarnation, and which of its writes the node has seen
-//!                   └▶ no node uses it, all homes have seen the same, no node has seen more ──▶ Freeze: asks every
-//!                      node to refuse all other writes of the incarnation
-//!                        └▶ all nodes have promised that ──▶ Ends: closes the incarnation, and tells every node
-//! every node      refuses new writes outside a frozen set. It learns that a set is final from the leader, from a home
-//!                 that knows more final sets, or from a node that refuses its record because of a void write
+//! every home   counts and reports the holes that stay open. The first home of the preference list leads. If a hole
+//!              persists, the next homes lead too: the first may have reclaimed the tombstone that reveals the hole
+//! the leader   1. Survey: asks every node whether it uses the incarnation, and which of its writes it has seen
+//!              2. Freeze: if no node uses it, the homes agree and no node has seen more, asks every node to
+//!                 refuse all other writes of the incarnation
+//!              3. Ends: once all nodes have promised that, closes the incarnation and notifies every node
+//! every node   refuses new writes outside a frozen set. It learns that a set is final from the leader, from a home
+//!              that knows more final sets, or from a node that refuses its record because of a void write
 //! ```
 //!
-//! Each node keeps one row per ended incarnation ([`crate::replica::EndedIncarnations`]) and nothing else. If a
-//! leader crashes or a node does not answer, frozen sets remain, and the next round continues from them. Two leaders
-//! do no harm.
+//! The only state is one row per ended incarnation on each node ([`crate::replica::EndedIncarnations`]). If a leader crashes or a node does
+//! not reply, the next round resumes from the frozen sets. Concurrent leaders are safe.
 //!
 //! Invariant: an incarnation is closed at a set of writes only after every node of the cluster has durably frozen it at
 //! the same set.
@@ -39,7 +37,7 @@ use gramme_core::limits::CLOSING_MS;
 use gramme_core::{Incarnation, NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Looks for holes in all home partitions, and closes them, for as long as the shard lives.
+/// Finds and closes holes in all partitions of which this node is a home, forever.
 pub(crate) async fn for_ever(node: Node) {
     loop {
         node.rest(CLOSING_MS).await;
@@ -54,14 +52,13 @@ pub(crate) async fn for_ever(node: Node) {
     }
 }
 
-/// How many rounds a hole must stay before this home leads: two more for each home before this one in the preference
-/// list.
+/// How many rounds a hole must persist before this home leads: one, plus two for each home ahead of it in the preference list.
 fn patience(node: &Node, partition: PartitionId) -> u32 {
     let before = node.live().homes(partition).into_iter().take_while(|&home| home != node.id()).count();
     1 + 2 * before as u32
 }
 
-/// The nodes that must answer before the holes of a partition can be closed, and have not, as far as this node knows.
+/// The nodes whose missing replies keep a partition's holes open, as far as this node knows.
 pub(crate) fn waits_for(node: &Node, partition: PartitionId) -> BTreeSet<NodeId> {
     if !node.0.holes.are_in(partition) {
         return BTreeSet::new();
@@ -72,9 +69,8 @@ pub(crate) fn waits_for(node: &Node, partition: PartitionId) -> BTreeSet<NodeId>
     silent
 }
 
-/// Returns the incarnations because of which this home's frontier does not advance, as far as this home can tell by
-/// itself, each with its base. These are incarnations with a hole in this home's seen clock, incarnations for which a
-/// tombstone waits, and incarnations that are frozen but not yet closed.
+/// Returns the incarnations that block this home's frontier, judging by local state, each with its base: those with a hole in the seen
+/// clock, those that a tombstone waits for, and those that are frozen but not yet closed.
 fn holes_of(replica: &Replica) -> BTreeMap<Incarnation, u64> {
     let (seen, live) = (replica.seen(), replica.incarnation());
     let closed = replica.ended().closed();

@@ -1,8 +1,7 @@
-//! Answers nodes that ask about ended incarnations. A home answers from its seen clock, and a fallback from the seen
-//! clock of its hint store. A node that stores no data of the partition must also promise to freeze an incarnation.
+//! Serves the leader's Survey, Freeze and Ends requests. A home replies from its seen clock, and a fallback from that of its hint store.
+//! Even a node that has no data of the partition must promise to freeze an incarnation.
 //!
-//! Invariant: a node answers with a promise only after the promise is durable, and the set that it freezes has every
-//! write that it merged before.
+//! Invariant: a promise is durable before it is sent, and the frozen set includes every write that the node had merged.
 
 use crate::replica::{HintStore, Replica, beyond};
 use crate::shard::Node;
@@ -18,8 +17,8 @@ use gramme_wire::{Failure, Generation, PeerReply, PeerRequest, Reason};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Answers which incarnation this node uses for its own writes, what it has durably seen of the incarnations in
-/// `about`, and which incarnations have ended.
+/// Reports the incarnation that this node uses for its own writes, what it has durably seen of the incarnations in `about`, and which
+/// incarnations have ended.
 pub(crate) async fn survey(
     node: &Node,
     partition: PartitionId,
@@ -33,8 +32,7 @@ pub(crate) async fn survey(
     Ok(PeerReply::Survey { home, live, seen, ends })
 }
 
-/// Promises to refuse from now on every new write of this incarnation that is not in `set`. Answers once the promise is
-/// durable.
+/// Promises to refuse every new write of this incarnation that is not in `set`. Replies once the promise is durable.
 pub(crate) async fn freeze(
     node: &Node,
     partition: PartitionId,
@@ -58,8 +56,8 @@ pub(crate) async fn freeze(
     let frozen = promise.is_some();
     let mut all = row;
     all.join(&ended.closed().end(incarnation).map(|end| end.set.clone()).unwrap_or_default());
-    // Even if this node refuses, what it has seen must be durable before it answers: the leader then proposes a larger
-    // set, and relies on the smaller one never being accepted.
+    // Even a refusal waits until what this node has seen is durable: the leader then proposes a larger set, and relies on the smaller one
+    // never being accepted.
     node.0.store.append_plain(promise).map_err(disk)?;
     node.0.store.wait_all().await.map_err(disk)?;
     Ok(PeerReply::Freeze { frozen, seen: all })
@@ -68,14 +66,13 @@ pub(crate) async fn freeze(
 /// Notes the sets that a peer says are final.
 pub(crate) fn learn_all(node: &Node, partition: PartitionId, ends: &Closed) {
     for (incarnation, end) in ends.ends().filter(|(_, end)| end.closed) {
-        // If the store refuses the row, it refuses writes too. The other homes tell this node again as long as it
-        // differs from them.
+        // If the store refuses the row, it refuses writes too. The other homes resend the sets for as long as this node differs from them.
         let _ = learn(node, partition, incarnation, &end.set);
     }
 }
 
-/// Notes that the set of an incarnation is final. If this node has a write outside the set, it has lost its promise: a
-/// home then begins a new generation and is refilled, and a hint store removes every record with such a write.
+/// Records that an incarnation's set is final. A write outside the set means that this node has lost its promise: a home then refills in a
+/// new generation, and a hint store drops every record with such a write.
 fn learn(
     node: &Node,
     partition: PartitionId,
@@ -122,9 +119,8 @@ fn learn(
     Ok(())
 }
 
-/// Removes every hint that has a void dot. Then sets the store's seen clock to what the other hints show, as after a
-/// start. With the old clock, homes would count writes as seen that only the removed hints had, and would never receive
-/// them.
+/// Removes every hint that has a void dot, then rebuilds the store's seen clock from the remaining hints, as at startup. With the old
+/// clock, homes would count writes that only the removed hints had as seen, and never receive them.
 async fn drop_all_void(node: &Node, partition: PartitionId, store: &HintStore) -> Result<(), EngineError> {
     let replica = store.replica();
     for _ in 0..VOID_LOOKS_MAX {
@@ -148,8 +144,7 @@ async fn drop_all_void(node: &Node, partition: PartitionId, store: &HintStore) -
     Ok(())
 }
 
-/// Wraps the function that answers a peer. If the answer refuses a void record, first tells the peer which incarnations
-/// are closed.
+/// Wraps a reply callback so that, before a void record is refused, the peer is sent the closed incarnations.
 pub(crate) fn taught(
     node: &Node,
     peer: NodeId,
@@ -166,7 +161,7 @@ pub(crate) fn taught(
     }
 }
 
-/// Tells a peer which incarnations of a partition are closed.
+/// Sends a peer the closed incarnations of a partition.
 pub(crate) fn teach(node: &Node, peer: NodeId, partition: PartitionId) {
     let Some(ends) = node.0.ended.get(&partition).map(|ended| ended.closed().finals()) else { return };
     if !ends.is_empty() {
@@ -199,6 +194,6 @@ fn here(
     (generation, all.iter().map(|replica| replica.incarnation()).collect(), seen)
 }
 
-/// How many times a hint store is searched for void records if it changes during each search. After that, the next
-/// offer finds the remaining ones.
+/// How often a hint store is rescanned for void records if it keeps changing during the scan. After that, the next offer finds the
+/// remaining ones.
 const VOID_LOOKS_MAX: usize = 8;

@@ -1,8 +1,7 @@
-//! What the leading home does. In each round it surveys all nodes, asks them to freeze the incarnations that may end,
-//! and closes these incarnations.
+//! The leader's side of closing holes. Each round surveys all nodes, asks them to freeze the dead incarnations, and closes those.
 //!
-//! Invariant: the leader closes an incarnation only after every member has said, in the same round, that it has frozen
-//! the incarnation at that set. If a round breaks off, the sets stay frozen, and the next round asks everybody again.
+//! Invariant: the leader closes an incarnation only after every member has confirmed, in the same round, that it has frozen the incarnation
+//! at that set. If a round is interrupted, the sets stay frozen and the next round asks every node again.
 
 use crate::heal::closing::answer::{self, learn_all};
 use crate::heal::closing::plan::{Next, Report, next};
@@ -17,8 +16,8 @@ use gramme_wire::{PeerReply, PeerRequest, Reason};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Runs one round for the incarnations `about`, which leave holes in a partition's seen clocks. Returns the nodes whose
-/// missing answers kept an incarnation from being closed.
+/// Runs one round for the incarnations in `about`, which have holes in a partition's seen clocks. Returns the nodes whose missing replies
+/// kept an incarnation open.
 pub(super) async fn round(node: &Node, partition: PartitionId, about: Vec<Incarnation>) -> BTreeSet<NodeId> {
     let fence = node.live().fence();
     let survey = PeerRequest::Survey { about: about.clone(), fence };
@@ -94,8 +93,7 @@ async fn freeze(
     (silent, more)
 }
 
-/// Notes here that a set is final, and tells all other nodes. A node that misses the message learns of the set from a
-/// home later.
+/// Records locally that a set is final, and notifies all other nodes. A node that misses the message learns of the set from a home later.
 fn tell(node: &Node, partition: PartitionId, incarnation: Incarnation, set: SeenRow) {
     let mut ends = Closed::new();
     ends.set(incarnation, End { set, closed: true });
@@ -106,7 +104,7 @@ fn tell(node: &Node, partition: PartitionId, incarnation: Incarnation, set: Seen
     }
 }
 
-/// Asks a peer which incarnations are closed, and notes them here.
+/// Asks a peer which incarnations are closed, and records them locally.
 pub(crate) async fn learn_from(node: &Node, partition: PartitionId, peer: NodeId) -> Result<(), Reason> {
     let said = ask_all(node, partition, &[peer], PeerRequest::Survey { about: Vec::new(), fence: 0 }).await;
     match said.into_iter().find_map(|(from, body)| report(from, body)) {
@@ -118,7 +116,7 @@ pub(crate) async fn learn_from(node: &Node, partition: PartitionId, peer: NodeId
     }
 }
 
-/// Asks these members, which may include this node. Returns the answers that arrive in time.
+/// Sends a request to these members, which may include this node. Returns the replies that arrive in time.
 async fn ask_all(
     node: &Node,
     partition: PartitionId,
@@ -168,13 +166,12 @@ fn without_word(node: &Node, partition: PartitionId, reports: &[Report]) -> BTre
     heard_of(node).into_iter().filter(|member| !heard.contains(member)).collect()
 }
 
-/// The nodes that must answer before anything is closed. A node that uses other live layouts than this one refuses to
-/// answer: it may know a member that is not asked.
+/// The nodes that must reply before anything is closed. A node with different live layouts refuses the request, because it may know a
+/// member that is not being asked.
 ///
-/// They are the members by any live layout, and former members that still hand over data. After a forced commit of a
-/// layout, the nodes that the commit declared lost must answer too. A forced commit needs no majority, so these nodes
-/// may still be taking writes, and their acknowledged writes would be void when they return. This rule applies until
-/// the next change of the ring.
+/// These are the members of all live layouts, and former members that are still handing over data. From a forced commit until the next ring
+/// change, they also include the nodes that it declared lost. A forced commit needs no majority, so those nodes may still be accepting
+/// writes, which would be void when they return.
 fn heard_of(node: &Node) -> Vec<NodeId> {
     let live = node.live();
     let is_forced = live.newest_decree().lineage > 0;

@@ -23,10 +23,10 @@ pub(super) enum Next {
     Wait,
     /// The leader asks every node to freeze the incarnation at this set, and then closes it.
     Close(SeenRow),
-    /// Some nodes have frozen a set that lacks writes which others have. All nodes are asked to freeze this larger set,
-    /// so that they take those writes.
+    /// Some nodes have frozen a set that lacks writes that others have. All nodes are asked to freeze this larger set, so that they accept
+    /// those writes.
     Widen(SeenRow),
-    /// The incarnation is closed already at this set, and the leader tells the nodes that do not know it.
+    /// The incarnation is already closed at this set, and the leader announces that to all nodes.
     Tell(SeenRow),
 }
 
