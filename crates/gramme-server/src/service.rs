@@ -1,4 +1,4 @@
-//! What the doors, the keys and the background work of this process share.
+//! Process-wide state, shared by the doors, the key operations and background tasks.
 
 pub(crate) mod node_auth;
 pub(crate) mod readiness;
@@ -30,19 +30,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Returns the failure in a response that is not the expected one.
+/// Extracts the failure from an unexpected response.
 pub(crate) fn failure_of(response: Response) -> Box<Failure> {
     match response {
         Response::Failed(failure) => failure,
         other => {
-            tracing::error!(?other, "a shard answered another question than was asked");
+            tracing::error!(?other, "a shard's response does not match the request");
             Box::new(Failure::not_applied(Reason::Overloaded))
         }
     }
 }
 
-/// Returns the failure of one of several writes that a client asked for together. If another of them may have been
-/// applied, the failure says so: the client must not believe that nothing was changed.
+/// Adjusts the failure of one write in a multi-write request. If another of the writes may have been applied, the outcome becomes
+/// `MaybeApplied`, so that the client does not assume that nothing changed.
 pub(crate) fn of_several(mut failure: Box<Failure>, has_written: bool) -> Box<Failure> {
     if has_written && failure.outcome == Outcome::NotApplied {
         failure.outcome = Outcome::MaybeApplied;
@@ -50,15 +50,15 @@ pub(crate) fn of_several(mut failure: Box<Failure>, has_written: bool) -> Box<Fa
     failure
 }
 
-/// The address and zone that a node tells the other nodes.
+/// The address and zone that a node advertises to its peers.
 pub(crate) struct Place {
     /// The address at which peers reach the node: `host:port`.
     pub(crate) address: String,
-    /// The zone: nodes that fail together have the same one.
+    /// The node's failure domain.
     pub(crate) zone: String,
 }
 
-/// Everything of this process that connections of both doors use.
+/// The state that all client connections share, at both doors.
 pub(crate) struct Service {
     pub(crate) cluster: Arc<ClusterState>,
     pub(crate) shards: Shards,
@@ -75,9 +75,9 @@ pub(crate) struct Service {
     pub(crate) started: Instant,
     /// Limits the number of clients at both doors.
     pub(crate) places: Arc<ConnectionLimit>,
-    /// Limits the memory for requests that are arriving or being served.
+    /// Limits the memory of requests that are being received or served.
     pub(crate) rooms: Arc<MemoryLimit>,
-    /// Held while a user is changed.
+    /// Serializes changes to users.
     pub(crate) changes_of_users: tokio::sync::Mutex<()>,
     pub(crate) refusals: Refusals,
 }
@@ -121,7 +121,7 @@ impl Service {
         })
     }
 
-    /// Returns the layout that nodes read by.
+    /// Returns the layout that is used for reads.
     pub(crate) fn layout(&self) -> Arc<Layout> {
         self.cluster.ring().reads.clone()
     }
@@ -131,7 +131,7 @@ impl Service {
         self.cluster.first.partitions()
     }
 
-    /// Returns what this node tells the others of itself.
+    /// Returns what this node gossips about itself.
     pub(crate) fn fact(&self) -> NodeFact {
         let hello = &self.cluster.hello;
         NodeFact {
@@ -148,7 +148,7 @@ impl Service {
         self.cluster.hello.node
     }
 
-    /// Makes the shard that owns the partition of a request answer it.
+    /// Sends a request to the shard that owns its partition, and waits for the response.
     pub(crate) async fn ask(&self, timeout_ms: u64, request: Request) -> Response {
         self.shards.call(Call::new(timeout_ms, request)).await
     }
@@ -166,8 +166,8 @@ impl Service {
         Ok(self.settings_of(key.bucket()).await?.require_context)
     }
 
-    /// Returns whether the cluster uses the formats of this level. Waits for a moment if it does not, since a new cluster raises
-    /// its level only once its nodes have told each other their releases.
+    /// Returns whether the cluster has reached this format level. Waits briefly if it has not, because a new cluster raises its level only
+    /// after its nodes have exchanged their versions.
     pub(crate) async fn reaches_level(&self, level: u32) -> bool {
         let mut looks = 0;
         while self.cluster.users.level() < level {
@@ -180,7 +180,7 @@ impl Service {
         true
     }
 
-    /// Gives a new cluster a moment to raise its level, so that its first Redis commands run in rounds too.
+    /// Gives a new cluster time to raise its format level, so that even its first Redis commands run in rounds.
     pub(crate) async fn await_first_level(&self) {
         let is_new = self.cluster.hello.features & made_with(NUMBERS_FROM) == made_with(NUMBERS_FROM);
         while self.cluster.users.level() < NUMBERS_FROM && is_new && self.started.elapsed() < FIRST_LEVEL {
@@ -193,7 +193,7 @@ impl Service {
         *self.phase.borrow() != Phase::Serving || self.cluster.presence.is_leaving()
     }
 
-    /// Returns what each shard knows of itself and its peers. A shard that does not answer is left out.
+    /// Returns each shard's status, including its view of the peers. Omits shards that do not respond.
     pub(crate) async fn statuses(&self) -> Vec<Status> {
         let ask = |shard| {
             let call = Call::new(gramme_core::limits::REQUEST_MS, Request::Status);
@@ -209,7 +209,7 @@ impl Service {
     }
 }
 
-/// How often and when a request looks whether the cluster has raised its level. It looks on while the node has just started.
+/// How many times a request polls for a higher format level. It keeps polling while the node has just started.
 const LEVEL_LOOKS: usize = 20;
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const FIRST_LEVEL: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! One shard: a thread with a runtime of its own, the partitions p with p mod S = its index, and the connections that
-//! were dealt to it. No other thread touches this state.
+//! A shard: a thread with its own runtime. It owns the partitions p with p mod S = its index, and the connections assigned to it. No other
+//! thread touches this state.
 
 pub(crate) mod env;
 
@@ -38,7 +38,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 
-/// What a shard needs for its start.
+/// What a shard needs to start.
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) service: Arc<Service>,
@@ -49,23 +49,23 @@ pub(crate) struct Plan {
     pub(crate) cache_bytes: usize,
     /// The most bytes that this shard may keep in hints for other nodes.
     pub(crate) hint_bytes_max: u64,
-    /// The processor time after which a script is aborted, in milliseconds.
+    /// The CPU time after which a script is aborted, in milliseconds.
     pub(crate) script_ms: u64,
     /// How often background work runs.
     pub(crate) upkeep: Upkeep,
 }
 
-/// Gets a message once the shard is open, or the reason why it is not.
+/// Reports that the shard has opened, or why it could not.
 type Opened = oneshot::Sender<Result<(), String>>;
 
-/// Runs a shard on the present thread until the process stops.
+/// Runs a shard on the current thread until the process stops.
 pub(crate) fn main(index: usize, plan: Plan, opened: Opened) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build_local(Default::default());
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(e) => {
             // Ignores an error: the receiver only stops waiting if the start has failed already.
-            let _ = opened.send(Err(format!("a thread's event loop cannot be made: {e}")));
+            let _ = opened.send(Err(format!("cannot create a thread's event loop: {e}")));
             return;
         }
     };
@@ -175,8 +175,8 @@ async fn live(index: usize, plan: Plan, opened: Opened) {
     }
 }
 
-/// Ends the client's connection with this answer if the node is about to close its doors. The client then does not send
-/// its next request into a connection that closes.
+/// Adds `Connection: close` to the response if the node is about to close its doors, so that the client does not send its next request on a
+/// closing connection.
 async fn part(State(service): State<Arc<Service>>, mut response: Response<Body>) -> Response<Body> {
     if service.cluster.presence.gives_last_answers() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -184,7 +184,7 @@ async fn part(State(service): State<Arc<Service>>, mut response: Response<Body>)
     response
 }
 
-/// Handles the letters that come to a shard's mailbox.
+/// Handles the messages in a shard's mailbox.
 struct Receiver {
     start: Duration,
     serve: Rc<Serve>,
@@ -249,8 +249,8 @@ impl Receiver {
     }
 }
 
-/// Sets the options of a client's socket: answers leave at once, and the system notices a client that has vanished
-/// without closing its connection. Otherwise the client would keep its place for ever.
+/// Sets `TCP_NODELAY` and keepalive on a client's socket. Without keepalive, a client that vanished without closing its connection would
+/// count against the connection limit forever.
 fn prepare(socket: std::net::TcpStream) -> std::io::Result<TcpStream> {
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(CLIENT_KEEPALIVE_S))

@@ -1,5 +1,5 @@
-//! How the nodes of a cluster prove themselves at each other's HTTP doors: with the cluster's secret, in a header that
-//! holds for a minute or two. So nodes can ask each other how they are, whatever tokens and users there are.
+//! Authenticates nodes at each other's HTTP doors, with a header that is signed with the cluster secret and valid for two minutes. This
+//! lets nodes query each other's status regardless of tokens and users.
 
 use crate::peers::ClusterState;
 use crate::users::tokens::{hex, unhex};
@@ -14,7 +14,7 @@ pub(crate) fn proof(cluster: &ClusterState) -> String {
     format!("{said}.{}", hex(sign(&key(cluster), said.as_bytes()).as_ref()))
 }
 
-/// Returns whether another node of this cluster has sent this header lately.
+/// Returns whether this header was signed recently by a node of this cluster.
 pub(crate) fn is_valid(cluster: &ClusterState, header: &[u8]) -> bool {
     let Some((said, mac)) = std::str::from_utf8(header).ok().and_then(|text| text.rsplit_once('.')) else {
         return false;
@@ -31,11 +31,11 @@ fn said(node: NodeId, seconds: u64) -> String {
     format!("{node}.{seconds}")
 }
 
-/// The key of these proofs. It is made from the secret, which also signs other things.
+/// Derives the signing key from the cluster secret, which also signs other things.
 fn key(cluster: &ClusterState) -> Key {
     let secret = Key::new(HMAC_SHA256, &cluster.secret);
     Key::new(HMAC_SHA256, sign(&secret, b"gramme http peer proof 1").as_ref())
 }
 
-/// How far the clocks of two nodes may be apart, together with the way of the request.
+/// The maximum age of a header, which allows for clock skew and transit time.
 const SECONDS_MAX: u64 = 120;

@@ -1,12 +1,12 @@
-//! Checks whether clients should use this node.
+//! The readiness check: whether clients should use this node.
 //!
-//! A node without a quorum is not ready, with one exception: nobody has started the other members yet. Supervisors that
-//! start one node after the other, as Kubernetes can, start the next one only once this one is ready. No client is worse
-//! off for it, since no other node could serve it.
+//! A node without a quorum is not ready, unless the other members have not been started yet. A supervisor that starts nodes in sequence, as
+//! Kubernetes can, waits for this one to be ready before it starts the next. The exception harms no client, because no other node could
+//! serve it.
 //!
-//! A member whose name cannot be looked up is probably not started either. But if only this node's resolver fails, the
-//! others run, and a supervisor that takes this node for ready stops the next one. So a node that has had a cluster
-//! waits longer: nodes that run find it again meanwhile, by its own name.
+//! A member whose name does not resolve has probably not been started either. But perhaps only this node's resolver is failing while the
+//! others run, and a supervisor that sees this node as ready would then stop the next one. So a node that has been part of a cluster waits
+//! longer, which gives running peers time to find it by its own name.
 
 use crate::peers::Absence;
 use crate::service::Service;
@@ -17,17 +17,17 @@ use gramme_node::{DataState, Pressure};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The members that this node reaches, and whether clients should come.
+/// Which members this node can reach, and whether it is ready for clients.
 pub(crate) struct Readiness {
-    /// The number of members of the layout that nodes read by.
+    /// The number of members in the read layout.
     pub(crate) members: usize,
     /// How many of them this node reaches, itself included.
     pub(crate) reachable: usize,
     /// The members that it does not reach.
     pub(crate) away: Vec<NodeId>,
-    /// Whether enough members can answer for requests at quorum.
+    /// Whether enough members are available for a quorum.
     pub(crate) has_quorum: bool,
-    /// The checks, each with its name, whether it holds, and an explanation.
+    /// Each check's name, whether it passed, and an explanation.
     pub(crate) checks: [(&'static str, bool, String); 4],
 }
 
@@ -43,12 +43,12 @@ impl Readiness {
     }
 }
 
-/// Returns the checks, each with its name, whether it holds, and an explanation.
+/// Returns each check's name, whether it passed, and an explanation.
 pub(crate) async fn checks(service: &Service) -> [(&'static str, bool, String); 4] {
     look(service).await.checks
 }
 
-/// Looks at the shards and the members.
+/// Checks the shards and the members.
 pub(crate) async fn look(service: &Service) -> Readiness {
     let shards = service.statuses().await;
     let (layout, presence) = (service.layout(), &service.cluster.presence);
@@ -93,8 +93,8 @@ pub(crate) async fn look(service: &Service) -> Readiness {
     Readiness { members, reachable, away, has_quorum, checks }
 }
 
-/// Returns after what time a node believes that a member is not started. `is_new` says that the node has not had a
-/// cluster yet.
+/// Returns how long a node waits before it assumes that a member has not been started. `is_new` means that the node has never been part of
+/// a cluster.
 fn patience(absence: Absence, is_new: bool) -> Duration {
     match absence {
         Absence::Nameless if !is_new => NAMES_PATIENCE,
@@ -102,9 +102,8 @@ fn patience(absence: Absence, is_new: bool) -> Duration {
     }
 }
 
-/// Returns whether clients find a quorum through this node, with an explanation. If a new node has too few complete
-/// peers, its reads would fail, so it is not ready. A node that has lost data is ready nevertheless, since it takes
-/// writes as well as any other.
+/// Returns whether clients can reach a quorum through this node, with an explanation. A new node with too few complete peers is not ready,
+/// because its reads would fail. A node that has lost data is still ready, because it accepts writes like any other.
 fn quorum(shards: &[Status], reachable: usize, needed: usize) -> (bool, String) {
     let incomplete: BTreeSet<NodeId> = shards
         .iter()
@@ -127,9 +126,9 @@ fn quorum(shards: &[Status], reachable: usize, needed: usize) -> (bool, String) 
 /// Returns the explanation for a store that has not failed.
 fn store_word(shards: &[Status], memory: Pressure) -> &'static str {
     if shards.iter().any(|shard| shard.full) {
-        "the disk has no room: only reads and deletes go on"
+        "the disk is full: only reads and deletes are accepted"
     } else if memory >= Pressure::Full {
-        "the memory is full: only reads and deletes go on"
+        "the memory is full: only reads and deletes are accepted"
     } else {
         "it takes writes"
     }
@@ -138,8 +137,7 @@ fn store_word(shards: &[Status], memory: Pressure) -> &'static str {
 /// How long a node waits for members that start at the same time as it does. Programs that start a whole cluster and
 /// wait for `/readyz` rely on it.
 const PATIENCE: Duration = Duration::from_millis(BEGIN_WITHOUT_MS);
-/// How long nodes may take to find one that was started again under another address. Resolvers remember the old one for
-/// up to half a minute.
+/// How long peers may need to find a node that restarted at a new address. Resolvers cache the old one for up to 30 seconds.
 const NAMES_PATIENCE: Duration = Duration::from_secs(40);
 
 #[cfg(test)]

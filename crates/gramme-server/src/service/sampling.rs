@@ -1,4 +1,4 @@
-//! Updates the metrics of the node as a whole, once a second.
+//! Samples the node-wide metrics once a second.
 
 use super::{Service, readiness};
 use crate::telemetry::metrics::Sample;

@@ -1,5 +1,5 @@
-//! Adds, changes and removes users, for both doors. A node makes one change after the other, so that none of them is
-//! based on a user that another one is changing.
+//! Adds, changes and removes users, for both doors. A node applies one change at a time, so that none starts from a user that another is
+//! modifying.
 
 use crate::service::{Service, failure_of};
 use crate::users::{DEFAULT, Known};
@@ -12,16 +12,16 @@ use std::sync::Arc;
 
 /// Why a user was not changed.
 pub(crate) enum Unchanged {
-    /// The user may not be changed so; one sentence says why.
+    /// The change is not allowed, for the given reason.
     Declined(String),
     /// There is no such user.
     Unknown(String),
-    /// The node could not do it.
+    /// The request failed.
     Failed(Box<Failure>),
 }
 
-/// Changes a user. `change` gets the user, or `None` if there is none, and returns what becomes of it, again with
-/// `None` for no user, and whatever else the caller wants to know.
+/// Changes a user. `change` receives the current user and returns the new one, plus a result for the caller. In both directions, `None`
+/// means that the user does not exist.
 pub(crate) async fn change<T>(
     service: &Service,
     name: &str,
@@ -33,7 +33,7 @@ pub(crate) async fn change<T>(
                 .to_owned(),
         ));
     }
-    // Below that level the shard declines, and says why.
+    // Below this format level, the shard declines with an explanation.
     service.reaches_level(USERS_FROM).await;
     let _turn = service.changes_of_users.lock().await;
     let before = service.cluster.users.get(name).map(|known| User::clone(&known.user));
@@ -55,7 +55,7 @@ pub(crate) fn unknown(name: &str) -> Unchanged {
     Unchanged::Unknown(format!("there is no user {name}: `gramme user list` shows all"))
 }
 
-/// Refuses a change after which nobody could change anything any more.
+/// Refuses a change that would lock out all administrators.
 fn check_administrator(service: &Service, name: &str, after: Option<&User>) -> Result<(), String> {
     let can_enter = |user: &User| user.is_admin() && !user.tokens.is_empty();
     let others = service.cluster.users.all();

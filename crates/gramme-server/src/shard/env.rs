@@ -1,4 +1,4 @@
-//! The environment of a shard, made of tokio: the clock, random numbers, timers, tasks, peers and the disk.
+//! A shard's `Env` on tokio: the clock, random numbers, timers, tasks, peers and the disk.
 //!
 //! Each shard has its own, and only the shard's thread uses it.
 
@@ -45,7 +45,7 @@ pub(crate) struct TokioEnv {
 }
 
 impl TokioEnv {
-    /// Makes the environment of shard `shard`.
+    /// Creates the environment of shard `shard`.
     #[expect(clippy::too_many_arguments, reason = "the parts of a shard, named once")]
     pub(crate) fn new(
         start: Duration,
@@ -91,7 +91,7 @@ impl Runtime for TokioEnv {
     }
 
     fn sleep_until(&self, at: Mono) -> Task {
-        // A time that is centuries ahead is as good as never, and cannot overflow an instant.
+        // Clamps the time to avoid overflowing `Instant`. Centuries ahead is as good as never.
         let span =
             Duration::from_nanos(at.0.min(u64::MAX / 4)).saturating_sub(Duration::from_nanos(self.now().0));
         Box::pin(tokio::time::sleep(span))
@@ -180,7 +180,7 @@ impl Runtime for TokioEnv {
         if let Probe::HintsAlarm(percent) = probe {
             tracing::warn!(
                 percent,
-                "this node keeps {percent} % of the hints that storage.hints_mb allows a shard, or a partition of it has as many as may be: bring back the nodes they are for, see `gramme status`; beyond 100 % hints are refused and fewer copies are kept"
+                "a shard's hints use {percent} % of what storage.hints_mb allows it, or a partition has reached its hint limit: bring back the nodes they are for, see `gramme status`; beyond 100 % hints are refused and fewer copies are kept"
             );
         }
         if probe == Probe::OnlyCopyDamaged {
@@ -200,7 +200,7 @@ impl Runtime for TokioEnv {
                 if ahead_ms > 0 { "ahead of" } else { "behind" }
             ),
             Probe::LayoutContradicted(decree) => tracing::error!(
-                "two layouts are known for {decree}, which no sound cluster has: reads and writes go on, but nothing can be committed any more. Ask each node for its history, see `gramme cluster history`, and do not stop or empty a node before it is known who follows which"
+                "two layouts are known for {decree}, which should be impossible: reads and writes continue, but no layout can be committed any more. Ask each node for its history, see `gramme cluster history`, and do not stop or empty a node before it is known who follows which"
             ),
             Probe::ClockRight => tracing::info!("this machine's clock agrees with most nodes' again"),
             _ => {}
@@ -209,9 +209,9 @@ impl Runtime for TokioEnv {
     }
 }
 
-/// Checks after a change of the ring whether this node's store is complete. A new ring may change which members must
-/// have met the store, and what is known of these members. For a while after the start, the node still waits for
-/// members from which nobody has ever heard, since they may be about to call.
+/// Checks after a ring change whether this node's store is complete. A new ring can change which members must have met the store, and what
+/// is known about them. Shortly after startup, the node still waits for members that nobody has ever heard from, because they may be about
+/// to connect.
 async fn verify_by_ring(cluster: Arc<ClusterState>, shards: Shards, start: Duration) {
     let lived = boot_time().saturating_sub(start);
     let patience = Duration::from_millis(BEGIN_WITHOUT_MS).saturating_sub(lived);
@@ -237,7 +237,7 @@ async fn look_at_ring(cluster: &ClusterState, shards: &Shards, may_begin: bool) 
         Ok(Some(state)) => shards.tell(&Fact::Directory(state), None),
         Ok(None) => {}
         Err(e) => {
-            tracing::warn!("this node could not record that its store is whole, and tries again: {e}")
+            tracing::warn!("this node could not record that its store is complete, and tries again: {e}")
         }
     }
 }

@@ -1,9 +1,8 @@
-//! Judges the state of the cluster: a verdict in one line, a state per node, and the problems with what to do about
-//! them. It uses what each member says of itself (its `/v1/cluster/status`), and what the asked node knows of that
-//! member.
+//! Assesses the cluster's health: a one-line verdict, a state per node, and a list of problems with remedies. The inputs are each member's
+//! own status (its `/v1/cluster/status`), and the queried node's view of that member.
 //!
-//! Invariant: only this module judges; `gramme status` and the dashboard show what it returns. It sends no requests and
-//! reads no clock.
+//! Invariant: only this module assesses health; `gramme status` and the dashboard just display the result. It sends no requests and reads
+//! no clock.
 
 mod change;
 mod memory;
@@ -18,10 +17,10 @@ use problems::{Cluster, Problem};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
-/// The status of a member, or the reason why it gave none.
+/// A member's status, or the reason why it could not be fetched.
 pub(crate) type Told = Result<Json, String>;
 
-/// A member, as the asked node describes it and as it describes itself.
+/// A member, as the queried node describes it and as it reports itself.
 struct Member<'a> {
     name: &'a str,
     described: &'a Json,
@@ -38,7 +37,7 @@ impl<'a> Member<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Up,
-    /// The ring changes: the member receives partitions, and nodes do not read them from it yet.
+    /// The member is receiving partitions in a ring change, and does not serve reads for them yet.
     Filling,
     Suspect,
     Slow,
@@ -98,8 +97,7 @@ impl State {
         }
     }
 
-    /// Returns green if the member serves as it should, yellow if it serves in part or will soon, and red if it does
-    /// not serve.
+    /// Returns green if the member serves normally, yellow if it serves partly or soon will, and red if it does not serve.
     fn colour(self) -> &'static str {
         match self {
             State::Up | State::Filling => "green",
@@ -117,16 +115,16 @@ impl State {
     }
 }
 
-/// Returns whether a node lacks only the partitions that it receives because the ring changes. Until they are complete,
-/// nodes read them elsewhere.
+/// Returns whether a node lacks only the partitions that it is receiving in a ring change. Until they are complete, reads go to other
+/// nodes.
 fn is_filling(says: &Json) -> bool {
     says["node"]["filling"].as_u64().is_some_and(|partitions| partitions > 0)
         && says["refilling"].as_array().is_some_and(Vec::is_empty)
         && says["node"]["trust"] != "proving"
 }
 
-/// Returns the answer of `/v1/cluster/overview`. `asked` is the status of the asked node. `told` has the status of each
-/// member, in the order of `asked["members"]`. `change` describes the change of the ring.
+/// Builds the response of `/v1/cluster/overview`. `local` is the status of the queried node. `statuses` has the status of each member, in
+/// the order of `local["members"]`. `change` describes the ring change.
 pub(crate) fn overview(asked: Json, told: &[Told], mut change: Json, layouts: Layouts<'_>) -> Json {
     let described = asked["members"].as_array().map_or(&[][..], Vec::as_slice);
     change["problems"] = change::problems(&change, described).iter().map(Problem::json).collect();
@@ -140,7 +138,7 @@ pub(crate) fn overview(asked: Json, told: &[Told], mut change: Json, layouts: La
             members.iter().map(|member| node_json(&asked, &members, member, &leaving, &in_outage)).collect();
         let removed = removed(&change["layout"]);
         if removed.is_some() {
-            // Drops the problems of all nodes: nobody talks to a removed node, so its view of the others is worthless.
+            // Drops all problems: nobody talks to a removed node, so its view of the others is meaningless.
             nodes.iter_mut().for_each(|node| node["problems"] = json!([]));
             outages.clear();
         }
@@ -203,7 +201,7 @@ fn node_json(
     })
 }
 
-/// Returns the verdict if the asked node was removed, since it then knows nothing of the cluster.
+/// Returns the verdict for a queried node that was removed, and therefore knows nothing about the cluster.
 fn removed(layout: &Json) -> Option<(&'static str, String)> {
     let name = layout["name"].as_str().filter(|_| layout["is_gone"] == true)?;
     Some((

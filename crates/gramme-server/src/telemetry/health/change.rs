@@ -1,12 +1,12 @@
-//! Finds what blocks a change of the ring, and says what an administrator can do about it.
+//! Finds what blocks a ring change, and suggests remedies.
 
 use super::problems::{Problem, problem};
 use crate::text::figures::counted;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// Returns the problems of a change, the worst first. `change` is that of the overview, and `described` are the members
-/// as the asked node describes them.
+/// Returns the problems of a ring change, worst first. `change` comes from the overview, and `described` lists the members as the queried
+/// node sees them.
 pub(super) fn problems(change: &Json, described: &[Json]) -> Vec<Problem> {
     let layout = &change["layout"];
     let mut found: Vec<Problem> = contradiction(layout).into_iter().collect();
@@ -21,8 +21,8 @@ pub(super) fn problems(change: &Json, described: &[Json]) -> Vec<Problem> {
     found
 }
 
-/// Returns the names of the nodes that are down and keep the ring from changing: those that the change waits for, and
-/// those from which a new home has yet to fetch data.
+/// Returns the names of the down nodes that block the ring change: those that it waits for, and those from which a new home still has to
+/// fetch data.
 pub(super) fn held_up_by(change: &Json, described: &[Json]) -> BTreeSet<String> {
     let layout = &change["layout"];
     if layout["changing"] != true {
@@ -55,7 +55,7 @@ fn held_up(layout: &Json, culprits: &BTreeSet<String>) -> Problem {
     )
 }
 
-/// Finds a removed node that does not answer, although it has not handed over everything. `culprits` were named already.
+/// Finds a removed node that stopped responding before it had handed over all its data. Skips `blockers`, which are already reported.
 fn unfinished(change: &Json, culprits: &BTreeSet<String>) -> Option<Problem> {
     let silent = change["transfers"].as_array()?.iter().filter(|node| node["error"].is_string());
     let leaving = names_of(&change["layout"]["leaving"]);
@@ -73,7 +73,7 @@ pub(super) fn names_of(nodes: &Json) -> BTreeSet<&str> {
     nodes.as_array().into_iter().flatten().filter_map(|node| node["name"].as_str()).collect()
 }
 
-/// Finds two different layouts with the same number. From then on nobody can commit a layout, and nobody should.
+/// Finds two different layouts with the same number. After that, no layout can or should be committed.
 fn contradiction(layout: &Json) -> Option<Problem> {
     let version = layout["contradiction"]["version"].as_u64()?;
     Some(problem(

@@ -1,4 +1,4 @@
-//! Judges the memory that a node reports. Nodes of earlier releases report none.
+//! Finds problems in a node's memory report. Earlier releases send no such report.
 
 use super::problems::{Problem, problem};
 use crate::text::figures::bytes;

@@ -33,8 +33,8 @@ impl Outage<'_> {
     }
 }
 
-/// Returns an outage for each zone of several nodes that are all down, and one for the other nodes that are down if
-/// they are many. Nodes that are `leaving` need other advice, and are left out.
+/// Returns an outage for each multi-node zone that is entirely down, and one more for the remaining down nodes if there are many. Omits
+/// nodes that are `leaving`, which need different advice.
 pub(super) fn find<'a>(members: &[Member<'a>], leaving: &BTreeSet<&str>) -> Vec<Outage<'a>> {
     let mut zones: BTreeMap<&str, Vec<&Member<'a>>> = BTreeMap::new();
     for member in members.iter().filter(|member| !leaving.contains(member.name)) {

@@ -1,5 +1,4 @@
-//! Finds the problems of a node, and says for each what an administrator can do. If a problem mends itself, the text
-//! says so.
+//! Finds a node's problems, each with a remedy for the administrator. If a problem resolves itself, the text says so.
 
 use super::{Member, State, is_filling, memory};
 use crate::text::figures::{bytes, counted, span};
@@ -25,13 +24,13 @@ pub(super) fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Pro
     Problem { what: what.into(), remedy: remedy.into() }
 }
 
-/// What the problems of one member depend on besides the member.
+/// The cluster-wide facts that a member's problems depend on.
 pub(super) struct Cluster<'a> {
     pub(super) nodes: u64,
     /// The number of copies of each key.
     pub(super) copies: u64,
     pub(super) is_slow: bool,
-    /// The names of the removed nodes that still hand over what they have.
+    /// The names of removed nodes that are still handing over their data.
     pub(super) leaving: &'a BTreeSet<&'a str>,
     /// The names of the nodes that are reported together, as an outage.
     pub(super) in_outage: &'a BTreeSet<&'a str>,
@@ -59,8 +58,8 @@ pub(super) fn of(member: &Member<'_>, cluster: &Cluster<'_>) -> Vec<Problem> {
     found
 }
 
-/// Finds what keeps the cluster from running Redis commands in rounds. Formats belong to the whole cluster, so they are reported
-/// for the asked node alone.
+/// Finds what keeps the cluster from running Redis commands in rounds. The format level is cluster-wide, so it is reported only for the
+/// queried node.
 fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
     const EFFECT: &str =
         "so Redis scripts, transactions and commands over several keys are not atomic at any node";
@@ -79,7 +78,7 @@ fn prevents_rounds(member: &Member<'_>) -> Option<Problem> {
     })
 }
 
-/// Finds a clock that differs too much from what most members' clocks say.
+/// Finds a system clock that is too far from those of most members.
 fn clock(says: &Json) -> Option<Problem> {
     let ahead_ms = says["node"]["clock"]["ahead_ms"].as_i64()?;
     let off_ms = ahead_ms.unsigned_abs();
@@ -138,7 +137,7 @@ fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
                 "start it again; if that does not help, start it with an empty directory, and it is refilled"
             },
         ),
-        // Full memory has a problem of its own.
+        // Full memory is reported separately.
         State::Full if says["store"]["full"] != true => return None,
         State::Full => problem(
             "its disk has no room: it takes only reads and deletes",
@@ -147,7 +146,7 @@ fn of_state(member: &Member<'_>, cluster: &Cluster<'_>) -> Option<Problem> {
     })
 }
 
-/// Names what keeps the asked node from a door: a certificate that is not for its address, or the address itself.
+/// Explains why the queried node cannot reach a member's HTTP door: a wrong address, or a certificate that does not cover it.
 fn no_answer(member: &Member<'_>) -> Problem {
     let http = member.described["http"].as_str().unwrap_or("an unknown address");
     let why = member.told.as_ref().err().map_or("it does not answer", String::as_str);
@@ -221,7 +220,7 @@ fn damaged_rows(says: &Json, copies: u64) -> Option<Problem> {
 fn damaged_partitions(says: &Json, copies: u64) -> Option<Problem> {
     let partitions = says["store"]["damaged_partitions"].as_u64().filter(|partitions| *partitions > 0)?;
     let partitions = counted(partitions, "partition", "partitions");
-    // A log knows the keys of its damaged rows, so each is mended or written again by itself.
+    // The log engine knows the keys of its damaged rows, so each can be repaired or rewritten individually.
     if says["store"]["engine"] == "log" {
         return (copies == 1).then(|| {
             problem(
@@ -247,7 +246,7 @@ fn damaged_partitions(says: &Json, copies: u64) -> Option<Problem> {
     })
 }
 
-/// Finds hints that take much space, or that have waited for long.
+/// Finds hints that are too large or too old.
 fn hints(says: &Json) -> Option<Problem> {
     let figure = |key: &str| says["node"][key].as_u64().unwrap_or(0);
     let (held, max) = (figure("hint_bytes"), figure("hint_bytes_max"));
@@ -274,8 +273,8 @@ fn hints(says: &Json) -> Option<Problem> {
     })
 }
 
-/// Finds writes that a home has lacked for long although another home has them. Homes compare every few seconds, so
-/// this should not happen, unless the home still receives them because the ring changes.
+/// Finds writes that a home has been missing for a long time although another home has them. Anti-entropy runs every few seconds, so this
+/// should happen only while the home is being filled in a ring change.
 fn lag(says: &Json) -> Option<Problem> {
     if is_filling(says) {
         return None;
@@ -315,7 +314,7 @@ fn tombstones(says: &Json, reported: &BTreeSet<&str>) -> Option<Problem> {
     ))
 }
 
-/// Finds a node of release 5feb7bb that keeps tombstones for ever, as its `storage.reclaim = false` says.
+/// Finds a node of release 5feb7bb that never reclaims tombstones, because it has `storage.reclaim = false`.
 fn keeps_tombstones(says: &Json) -> Option<Problem> {
     (says["store"]["reclaim"] == false).then(|| {
         problem(
@@ -325,8 +324,7 @@ fn keeps_tombstones(says: &Json) -> Option<Problem> {
     })
 }
 
-/// Finds audits that are long overdue. Audits run regularly, so this means that two homes cannot compare what they
-/// hold.
+/// Finds audits that are long overdue. Audits run regularly, so this means that two homes cannot compare their replicas.
 fn audits(says: &Json) -> Option<Problem> {
     let figure = |key: &str| says["audits"][key].as_u64();
     let oldest_ms = figure("oldest_ms")?;
@@ -342,7 +340,7 @@ fn audits(says: &Json) -> Option<Problem> {
     })
 }
 
-/// Finds keys that have nearly as many values as their bucket allows. Beyond that, writes without a context are refused.
+/// Finds keys that are close to their bucket's sibling limit. At the limit, writes without a context are refused.
 fn crowded_keys(says: &Json) -> Option<Problem> {
     let buckets = says["conflicts"]["buckets"].as_array()?.iter();
     let mut crowded = buckets.filter_map(|told| Some((told["bucket"].as_str()?, told["crowded"].as_u64()?)));
@@ -361,7 +359,7 @@ fn crowded_keys(says: &Json) -> Option<Problem> {
 const HINTS_OLD_MS: u64 = 3_600_000;
 /// Audits are a problem after this many intervals without a successful one.
 const AUDITS_OVERDUE: u64 = 4;
-/// How long a home may lack a write before this is a problem. Until then the home is about to receive the write.
+/// How long a home may lack a write before that is a problem. Until then, the write is assumed to be on its way.
 const LAG_MS: u64 = 15_000;
 
 #[cfg(test)]
