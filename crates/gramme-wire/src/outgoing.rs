@@ -1,8 +1,8 @@
-//! Bytes on their way to a socket. Small pieces are copied into one buffer, so that one system call sends many of them.
-//! Large values are never copied.
+//! A socket's output queue. Small pieces are copied into one buffer, so that one system call sends many of them. Large values are never
+//! copied.
 //!
-//! [`Outgoing`] is a [`Buf`] with vectored chunks: a transport hands it to `write_buf` and asks [`Buf::remaining`] how
-//! much waits. The queue has no limit of its own: its caller checks [`Buf::remaining`] before it adds more.
+//! [`Outgoing`] is a [`Buf`] with vectored chunks, which a transport passes to `write_buf`. The queue has no limit of its own: the caller
+//! checks [`Buf::remaining`] before it adds more.
 
 use crate::frame::{HEADER_BYTES, Kind, WireError, header};
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use xxhash_rust::xxh3::Xxh3;
 
-/// The bytes that wait for one socket; see the module.
+/// The bytes queued for one socket.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     /// The pieces that are sent first, in order; none is empty.
@@ -28,7 +28,6 @@ impl Outgoing {
         Outgoing::default()
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.remaining() == 0
     }
@@ -129,8 +128,7 @@ impl<'a> FrameWriter<'a> {
         FrameWriter { out, start, shared_from, shared: Vec::new(), shared_bytes: 0 }
     }
 
-    /// Writes the header, and returns the shared values with their places in the buffer. If the frame is too large,
-    /// it is removed again.
+    /// Writes the header, and returns the shared values with their offsets in the buffer. A frame that is too large is removed.
     pub(crate) fn end(self, kind: Kind) -> Result<Vec<(usize, Bytes)>, WireError> {
         let body = self.start + HEADER_BYTES;
         let len = self.out.len() - body + self.shared_bytes;
@@ -184,7 +182,7 @@ impl<'a> FrameWriter<'a> {
         self.raw(bytes);
     }
 
-    /// Appends a length and then the bytes, which are shared if there are many.
+    /// Appends a length and then the bytes, which are shared rather than copied if they are large.
     pub(crate) fn bytes(&mut self, bytes: &Bytes) {
         self.varint(bytes.len() as u64);
         if bytes.len() < self.shared_from {
@@ -228,7 +226,7 @@ fn checksum_of_parts(out: &[u8], mut from: usize, shared: &[(usize, Bytes)]) -> 
 /// Values of at least this size are not copied, and are sent as chunks of their own. Copying a smaller value is cheaper
 /// than passing one more chunk to the kernel.
 pub const SHARED_BYTES_MIN: usize = 64 << 10;
-/// The most memory that the queue keeps allocated for new bytes while nothing waits.
+/// The most buffer capacity that an empty queue keeps.
 const IDLE_BYTES_MAX: usize = 1 << 20;
-/// Bytes that a writer of `gramme_core` usually needs.
+/// The initial capacity for a writer of `gramme_core`.
 const CORE_BYTES: usize = 128;

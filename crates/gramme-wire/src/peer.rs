@@ -1,11 +1,11 @@
 //! Encodes and decodes a [`Message`]. Byte table of every variant: `docs/format/wire.md`.
 //!
-//! A body is a fixed head (number, partition, correlation, times), then the fields of its variant. A decoder
-//! skips bytes after the last field that it knows, so a newer release can append fields. If older releases
-//! must not ignore a new field, the newer one marks the frame as critical.
+//! A body is a fixed prefix (tag, partition, correlation, times), then the fields of its variant. A decoder skips any bytes after the last
+//! field that it knows, so a newer release can append fields. If older releases must not ignore a new field, the newer one marks the frame
+//! as critical.
 //!
-//! Decoding copies no key, value or record: they are slices of the frame. It allocates no more than the input fills,
-//! and never panics.
+//! Decoding does not copy keys, values or records: they are slices of the frame. Its allocations are bounded by the size of the input, and
+//! it never panics.
 
 mod client;
 mod field;
@@ -27,14 +27,14 @@ use bytes::{Bytes, BytesMut};
 use gramme_core::PartitionId;
 use gramme_core::codec::Reader;
 
-/// Appends the message as one whole frame; values are copied. `Err(TooLarge)` appends nothing.
+/// Appends the message as one frame, copying its values. `Err(TooLarge)` appends nothing.
 pub fn encode(message: &Message, out: &mut BytesMut) -> Result<(), WireError> {
     let mut w = FrameWriter::begin(out, usize::MAX);
     write_message(&mut w, message);
     w.end(Kind::Message).map(|_| ())
 }
 
-/// Appends the message as one whole frame; large values are shared. `Err(TooLarge)` appends nothing.
+/// Appends the message as one frame, sharing large values. `Err(TooLarge)` appends nothing.
 pub fn queue(message: &Message, out: &mut Outgoing) -> Result<(), WireError> {
     out.put_frame(Kind::Message, |w| write_message(w, message))
 }

@@ -1,4 +1,4 @@
-//! The answers of a node to its peers.
+//! All replies between nodes.
 
 use super::{Compared, Done, Entry, Failure, Generation, PullPage, Told};
 use crate::transact::Latest;
@@ -8,45 +8,43 @@ use gramme_core::paxos::Reply;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Frontier, Incarnation, Key, Seen};
 
-/// A node's answer to a peer. Each variant answers the request of the same name in [`super::PeerRequest`].
+/// A reply to a peer. Most variants belong to the request of the same name in [`super::PeerRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerReply {
-    /// The answer to `Read`: what the replica holds of the key.
+    /// Reply to `Read`: the replica's record of the key.
     Read {
         /// Whether the replica's copy is complete, so that its "not found" counts. A fallback's copy never is.
         complete: bool,
         /// The encoded record, with summaries in place of large collections; `None` if there is none.
         record: Option<Bytes>,
-        /// The replica's reclaim frontier. If the replica lacks a write below this frontier, the write was overwritten
-        /// or deleted: the replica has not lost it.
+        /// The replica's reclaim frontier. If the replica lacks a write below it, the write was overwritten or deleted, not lost.
         frontier: Frontier,
     },
-    /// The answer to `Read` of a home whose copy is complete, and which holds the record that the asker named.
+    /// Reply to `Read` from a complete home that has the record given in `have`.
     Same,
-    /// The answer to `Read` of a home whose copy is complete, and which holds another state of the large collection that the
-    /// asker named.
+    /// Reply to `Read` from a complete home whose large collection has changed since the state given in `base`.
     Changed {
         /// The encoded record, with summaries.
         record: Bytes,
-        /// What is different from the state that the asker named ([`gramme_core::collection::Changes`]).
+        /// The changes since `base` ([`gramme_core::collection::Changes`]).
         changes: Bytes,
         frontier: Frontier,
     },
-    /// Answers a watch with the tag of the present record.
+    /// Reply to `Watch`: the tag of the current record.
     Watched { tag: u64 },
-    /// The answer to `Fetch`: elements, and checksums of ranges.
+    /// Reply to `Fetch`: elements, and checksums of ranges.
     Fetch { page: Bytes },
-    /// The answer to `Fetch` of a node that no longer has this state of the collection.
+    /// Reply to `Fetch` from a node that no longer has this state of the collection.
     Unknown,
-    /// The answer to `Merge`: the replica has the record on disk, or in memory if `buffered` was asked for.
+    /// Reply to `Merge`: the replica has the record on disk, or in memory if the request was `buffered`.
     Merge,
-    /// The answer to `Check`, with one item for each key.
+    /// Reply to `Check`, with one item per key.
     Checked { latest: Vec<Latest> },
-    /// The answer to `Confirm` and `Notify`.
+    /// Reply to `Confirm` and `Notify`.
     Confirmed { is_durable: bool },
-    /// The answer to `Forward` and `Set`.
+    /// Reply to `Forward` and `Set`.
     Forward { result: Result<Box<Done>, Box<Failure>> },
-    /// The answer to `List`.
+    /// Reply to `List`.
     List {
         /// Whether the replica's copy is complete; see `Read`.
         complete: bool,
@@ -57,7 +55,7 @@ pub enum PeerReply {
         /// The replica's reclaim frontier; see `Read`.
         frontier: Frontier,
     },
-    /// The answer to `Copy`; the keys of its entries are joined with their buckets.
+    /// Reply to `Copy`. The entries' keys include their buckets.
     Copy {
         /// Whether the replica's copy is complete; see `Read`.
         complete: bool,
@@ -70,66 +68,64 @@ pub enum PeerReply {
         /// [`gramme_core::Seen::digest`] of what the replica had seen before it read the page.
         seen: u64,
     },
-    /// The answer to `Ping`.
+    /// Reply to `Ping`.
     Ping {
-        /// What the answering node knows of the time.
+        /// The replying node's wall clock and cluster time.
         told: Told,
     },
-    /// The answer to `TreeNodes`.
+    /// Reply to `TreeNodes`.
     TreeNodes {
-        /// The depth of the answering home's tree. The asker compares no deeper levels than this.
+        /// The depth of the replying home's tree. The requester does not compare below this level.
         depth: u8,
         /// The sixteen children of each node, one node after the other; empty if a node has none.
         hashes: Vec<u128>,
     },
-    /// The answer to `TreeKeys`.
+    /// Reply to `TreeKeys`.
     TreeKeys {
         /// The keys in order, with what each contributes to its leaf.
         keys: Vec<(Key, u128)>,
         /// The key after which the next page begins; `None` if this page is the last. A page may be empty without being
         /// the last.
         next: Option<Key>,
-        /// How many rows on those leaves are damaged: the answering home could not read them, or their values fail
-        /// their checksums.
+        /// How many rows in those leaves are damaged: unreadable, or with values that fail their checksums.
         unreadable: u32,
     },
-    /// The answer of a replica that did not do what it was asked.
+    /// The replica refused the request, or failed to carry it out.
     Refused {
         /// Why the replica refused. If the outcome is `maybe_applied`, it may have stored something.
         failure: Box<Failure>,
     },
-    /// The answer to `Digests`, in one message or several: whether the answering home has seen the same writes as the
-    /// asker, for each partition.
+    /// Reply to `Digests`, in one or more messages: for each partition, whether both homes have seen the same writes.
     Digests {
-        /// One for each partition of which the answering shard is a home.
+        /// One for each partition of which the replying shard is a home.
         compared: Vec<Compared>,
     },
-    /// The answer to `Pull` and `PullMore`.
+    /// Reply to `Pull` and `PullMore`.
     Pull(PullPage),
-    /// The answer to `Offer`.
+    /// Reply to `Offer`.
     Offer {
         /// Whether the home has durably seen everything in the offer.
         covered: bool,
     },
-    /// The answer to `Survey`.
+    /// Reply to `Survey`.
     Survey {
         /// The generation of the node's copy, if the node is a home of the partition.
         home: Option<Generation>,
-        /// The incarnation under which the node writes to the partition at present, as a home or as a fallback.
+        /// The incarnation under which the node currently writes to the partition, as a home or as a fallback.
         live: Option<Incarnation>,
-        /// What the node has durably seen of the incarnations asked about.
+        /// What the node has durably seen of the requested incarnations.
         seen: Seen,
         /// All ended incarnations that the node knows, and the sets at which they are frozen or closed.
         ends: Closed,
     },
-    /// The answer to `Freeze`. The node sends it only when it has stored the frozen set durably.
+    /// Reply to `Freeze`, sent only once the frozen set is durable.
     Freeze {
         /// Whether the node has frozen the incarnation at exactly this set.
         frozen: bool,
-        /// The writes of the incarnation that the node has seen, or the set at which it has frozen the incarnation. If
-        /// the asker's set lacks any of these writes, the asker must try a larger set.
+        /// The incarnation's writes that the node has seen, or the set at which it has frozen the incarnation. If the requester's set lacks
+        /// any of these writes, it must retry with a larger set.
         seen: SeenRow,
     },
-    /// The answer to `Paxos`. The member sends it only when the state behind it is durable.
+    /// Reply to `Paxos`, sent only once the acceptor's state is durable.
     Paxos(Box<Reply>),
 }

@@ -12,15 +12,15 @@ use gramme_core::paxos::Request;
 use gramme_core::seen::SeenRow;
 use gramme_core::{Frontier, Incarnation, Key, NodeId, Seen};
 
-/// A request to a peer. Its answer, if there is one, has the same name in [`super::PeerReply`].
+/// A request to a peer. Its reply, if it has one, usually has the same name in [`super::PeerReply`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerRequest {
     /// A coordinator asks a replica for its record of a key, for a get.
     Read {
         key: Key,
-        /// The record that the coordinator holds. A home that holds the same one answers `Same`.
+        /// The mark of the coordinator's own record. A home that has the same record replies `Same`.
         have: Option<Mark>,
-        /// The checksum of a state of a large collection that the coordinator has. A home that knows it answers `Changed`.
+        /// The checksum of the coordinator's state of a large collection. A home that knows that state replies `Changed`.
         base: Option<u64>,
     },
     /// A node that was sent the summary of a large collection asks the sender for elements that it lacks
@@ -31,32 +31,32 @@ pub enum PeerRequest {
         state: u64,
         wanted: Vec<Wanted>,
     },
-    /// A node sends a replica a record to join into its own, for a put, a restore, a read repair or an audit. The
-    /// replica takes it even after the request's deadline.
+    /// A node sends a replica a record to merge, for a put, a restore, a read repair or an audit. The replica accepts it even after the
+    /// request's deadline.
     Merge {
         key: Key,
         /// The encoded record. It may have summaries in place of large collections.
         record: Bytes,
         /// The home for which the receiver stands in, if it does. The receiver then keeps the record in its hint store.
         hint_for: Option<NodeId>,
-        /// The sender's reclaim frontier when it sent this message. It tells the receiver whether the record is late or
-        /// repairs the receiver's own. Fallbacks, backups and incomplete homes send an empty one.
+        /// The sender's reclaim frontier at the time of sending. The receiver uses it to distinguish a late copy from a repair. Fallbacks,
+        /// backups and incomplete homes send an empty one.
         stamp: Frontier,
-        /// Whether the receiver may answer as soon as it has the record in memory, before the sync (the paper, 6.1).
+        /// Whether the receiver may reply as soon as it has the record in memory, before the sync (section 6.1 of the paper).
         buffered: bool,
-        /// The number of the newest layout by which the sender writes. A replica that has adopted a later layout
-        /// refuses the record. 0 if the record is no client's write; replicas take such records from anyone.
+        /// The number of the newest layout that the sender writes to. A replica that has adopted a later layout refuses the record. 0 if
+        /// the record is not a client's write; replicas accept those from anyone.
         fence: u64,
-        /// The record on which a coordinator has built this one. A home that holds it need not join the two.
+        /// The mark of the record that the coordinator built this one on. A home that has that record can overwrite it without merging.
         after: Option<Mark>,
         /// What the write has changed in a large collection ([`gramme_core::collection::Changes`]); may be empty.
         changes: Bytes,
     },
-    /// A node asks a home to say when the record of a key is another than the one with this tag. The home answers before the
-    /// request's deadline in any case.
+    /// A node asks a home to reply once the key's record no longer has this tag. In any case the home replies before the request's
+    /// deadline.
     Watch { key: Key, tag: u64 },
-    /// A node asks another to coordinate a put for its client. It asks at most one further node, with the same
-    /// request id (`docs/protocol.md#retries`).
+    /// A node asks another to coordinate a client's put. It tries at most one more node, with the same request id
+    /// (`docs/protocol.md#retries`).
     Forward { put: Box<Put> },
     /// A shard sends another one a message about a round of Redis commands. The receiver does not reply.
     Transact {
@@ -72,7 +72,7 @@ pub enum PeerRequest {
     Set { put: Box<Put> },
     /// A node whose client has sent WAIT asks a home whether it has these writes of an incarnation on disk.
     Confirm { incarnation: Incarnation, first: u64, last: u64 },
-    /// A node whose client has changed the setting for keyspace notifications hands its gossip entry to a peer, shard 0 to shard 0.
+    /// A node whose client has changed the keyspace notification setting pushes its gossip entry to a peer, shard 0 to shard 0.
     Notify { entry: gramme_core::gossip::Entry },
     /// A coordinator asks a replica for a page of a partition's keys in order, for a list.
     List {
@@ -85,14 +85,13 @@ pub enum PeerRequest {
         /// Whether the coordinator wants values. If not, the receiver empties all values in the records.
         values: bool,
     },
-    /// A coordinator asks a home for a page of everything that it holds of a partition, tombstones included, for a
-    /// backup.
+    /// A coordinator asks a home for a page of all its records in a partition, tombstones included, for a backup.
     Copy {
-        /// Only keys greater than this, joined with their buckets.
+        /// Only keys greater than this one, which includes its bucket.
         after: Option<Bytes>,
         keys_max: u32,
     },
-    /// A node checks whether a peer that has sent nothing for a while still answers.
+    /// A node checks whether a peer that has been quiet for a while still responds.
     Ping,
     /// A node sends one random peer a hash of its bucket settings each second.
     BucketsDigest {
@@ -103,19 +102,17 @@ pub enum PeerRequest {
     Buckets {
         /// The settings in order of bucket name.
         facts: Vec<(String, BucketFact)>,
-        /// Whether the receiver should answer with its own settings if they still differ.
+        /// Whether the receiver should send back its own settings if they still differ.
         reply: bool,
     },
-    /// Two nodes compare and exchange what they know of the cluster, shard 0 with shard 0. Each answer is a request
-    /// of this kind too.
+    /// Two nodes reconcile their cluster state by gossip, shard 0 with shard 0. Each reply is itself a request of this kind.
     Reconcile(Reconcile),
-    /// A shard sends each peer with which it shares home partitions the roots of their hash trees, every few minutes.
-    /// The message names no partition: every shard of the receiver compares the roots of its own.
+    /// Every few minutes, a shard sends each peer the Merkle roots of the partitions of which both are homes. The message names no
+    /// partition: each shard of the receiver compares the roots of its own partitions.
     TreeRoots {
-        /// Whether the trees leave out records that hold only tombstones. Nodes compare only trees for which this is
-        /// equal.
+        /// Whether the trees omit records that contain only tombstones. Nodes compare trees only if they agree on this.
         skips_tombstones: bool,
-        /// Whether the receiver should send its own roots at once.
+        /// Whether the receiver should send back its own roots immediately.
         reply: bool,
         /// One per shared partition whose tree has been built.
         roots: Vec<TreeRoot>,
@@ -133,45 +130,42 @@ pub enum PeerRequest {
         depth: u8,
         /// The leaves in order.
         leaves: Vec<u32>,
-        /// Only keys greater than this: the `next` of the page before.
+        /// Only keys greater than this: the `next` of the previous page.
         after: Option<Key>,
     },
-    /// A home tells the other home that an audit has found no difference left in this partition.
+    /// A home notifies the other that an audit found no remaining differences in this partition.
     AuditDone,
-    /// A shard sends each peer with which it shares home partitions a hash of what it has durably seen, every few
-    /// seconds and when a connection opens. The message names no partition: every shard of the receiver answers for
-    /// its own.
+    /// Every few seconds, and when a connection opens, a shard sends each peer a hash of what it has durably seen in the partitions of
+    /// which both are homes. The message names no partition: each shard of the receiver replies for its own partitions.
     Digests {
         /// One for each shared partition.
         digests: Vec<Digest>,
     },
-    /// A home begins a pull session with another home, or with a fallback about its hint store. It asks for every
-    /// record of the partition that shows a write which it has not seen (`docs/protocol.md#anti-entropy`).
+    /// A home starts a pull session with another home, or with a fallback's hint store. It requests every record of the partition that
+    /// contains a write which it has not seen (`docs/protocol.md#anti-entropy`).
     Pull {
-        /// The generation of the asker's copy.
+        /// The generation of the requester's replica.
         generation: Generation,
-        /// What the asker has durably seen; a full session ignores it.
+        /// What the requester has durably seen; a full session ignores it.
         seen: Seen,
         /// Which of the receiver's stores of the partition the session reads.
         of: PullOf,
-        /// Whether the receiver must send all records, even those that the asker has seen, because the asker is being
-        /// refilled.
+        /// Whether to send all records, even those that the requester has seen, because it is being refilled.
         full: bool,
     },
     /// A home asks for the next page of its pull session.
     PullMore {
-        /// The number of the session, from its first page.
+        /// The session's id, from its first page.
         session: u64,
-        /// Only keys greater than this one: the `next` of the page before.
+        /// Only keys greater than this: the `next` of the previous page.
         after: Key,
     },
-    /// A fallback asks a home whether it has durably seen everything in the fallback's hint store of this partition. If
-    /// the home has not, it first pulls what it lacks and then answers. A former home sends the same request for the
-    /// data that it still keeps.
+    /// A fallback asks a home whether it has durably seen everything in the fallback's hint store for this partition. If not, the home
+    /// pulls what it lacks before it replies. A former home sends the same request for the data that it still keeps.
     Offer {
-        /// The seen clock of the asker's store.
+        /// The seen clock of the requester's store.
         seen: Seen,
-        /// Whether the asker is a former home and not a fallback.
+        /// Whether the requester is a former home rather than a fallback.
         former_home: bool,
     },
     /// The first home of a partition asks every node what it has seen of incarnations that seem to have ended and left
@@ -179,8 +173,8 @@ pub enum PeerRequest {
     /// incarnations, to learn which have ended.
     Survey {
         about: Vec<Incarnation>,
-        /// The number of the asker's newest layout if it asks every node. A node that uses another layout refuses. 0 if
-        /// the layout does not matter.
+        /// The number of the requester's newest layout, if it surveys every node. A node that uses another layout refuses. 0 if the layout
+        /// does not matter.
         fence: u64,
     },
     /// The first home of a partition tells every node to refuse writes of this incarnation that the node has not seen
@@ -189,16 +183,15 @@ pub enum PeerRequest {
         incarnation: Incarnation,
         /// All writes of the incarnation that any node has seen.
         set: SeenRow,
-        /// The number of the asker's newest layout; see `Survey`.
+        /// The number of the requester's newest layout; see `Survey`.
         fence: u64,
     },
-    /// A node tells a peer that the sets of these incarnations are final, if the peer may not know this. The peer does
-    /// not answer.
+    /// A node notifies a peer that the sets of these incarnations are final, in case the peer does not know yet. There is no reply.
     Ends {
         /// The incarnations with their final sets.
         ends: Closed,
     },
-    /// A node that commits a layout asks a member of the layout before it, shard 0 to shard 0
+    /// A node that wants to commit a layout sends a Paxos request to a member of the previous layout, shard 0 to shard 0
     /// ([`gramme_core::paxos`]).
     Paxos(Box<Request>),
 }
@@ -209,7 +202,7 @@ impl PeerRequest {
         PeerRequest::Read { key, have: None, base: None }
     }
 
-    /// Sends a record that says nothing of what the replica holds, and that must be on its disk before it answers.
+    /// Builds a `Merge` that assumes nothing about the replica's record, and must be on disk before the reply.
     pub fn merge(key: Key, record: Bytes, hint_for: Option<NodeId>, stamp: Frontier) -> PeerRequest {
         let (buffered, fence, after, changes) = (false, 0, None, Bytes::new());
         PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes }

@@ -81,7 +81,7 @@ pub(super) fn write_put(w: &mut FrameWriter<'_>, put: &Put) {
     }
 }
 
-/// Writes what an operation has besides its content. Fields that are 0 are left out, unless more follows them.
+/// Writes an operation's fields other than its content. Trailing fields that are 0 are omitted.
 fn write_op(w: &mut FrameWriter<'_>, op: &Op, more_follows: bool) {
     match op {
         Op::Set(_) | Op::Delete { collection: None } if !more_follows => {}
@@ -178,7 +178,7 @@ fn read_edits(r: &mut Source<'_>) -> Result<Option<Edits>, WireError> {
     Ok(Some(Edits { kind, clears, list }))
 }
 
-/// The fewest bytes of an edit: an empty name that is removed.
+/// The smallest encoded edit: the removal of an empty name.
 const EDIT_BYTES_MIN: usize = 2;
 
 pub(super) fn read_put(r: &mut Source<'_>) -> Result<Put, WireError> {
@@ -347,7 +347,7 @@ pub(super) fn write_reason(w: &mut FrameWriter<'_>, reason: &Reason) {
     }
 }
 
-/// Reads an unknown reason as `Unavailable`. The outcome beside it still says what the client can safely do next.
+/// Reads an unknown reason as `Unavailable`. The accompanying outcome still tells the client what it can safely do next.
 pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
     let tag = r.r.u8()?;
     let mut detail = Reader::new(r.r.slice()?);
@@ -378,14 +378,14 @@ pub(super) fn read_reason(r: &mut Source<'_>) -> Result<Reason, WireError> {
     })
 }
 
-/// Some reasons share their number with `Invalid`, and are told apart by their text.
+/// Some reasons share their tag with `Invalid`, and are distinguished by their text.
 fn parse_invalid(text: String) -> Reason {
     let no_sums = [NoSum::NoInteger, NoSum::Overflow, NoSum::Full, NoSum::Names];
     let mut typed = no_sums.into_iter().map(Reason::NoSum).chain([Reason::WrongType]);
     typed.find(|reason| reason.to_string() == text).unwrap_or(Reason::Invalid(text))
 }
 
-/// A context between peers needs no signature, since the handshake has proved who they are.
+/// Contexts need no signature between peers, since the handshake has authenticated them.
 fn write_context(w: &mut FrameWriter<'_>, context: &Context) {
     w.core(|w| write_clock(w, &context.clock));
     w.u8(context.preferred.is_some().into());
@@ -417,7 +417,7 @@ fn read_context(r: &mut Source<'_>) -> Result<Context, WireError> {
     Ok(Context { clock, preferred, requests })
 }
 
-/// Leaves out lines beyond the limit. They are for people, and the receiver accepts no more.
+/// Drops lines beyond the limit: they are only diagnostics, and the receiver would reject more.
 fn write_lines(w: &mut FrameWriter<'_>, lines: &[String]) {
     let lines = &lines[..lines.len().min(EXPLAIN_LINES_MAX)];
     w.varint(lines.len() as u64);

@@ -1,5 +1,5 @@
-//! One encoding for each type that the messages of rounds are made of. A struct is its fields in order, and an enum is a byte for
-//! its variant and then that variant's fields.
+//! The [`Field`] trait, which encodes the types that make up the messages of rounds. A struct is its fields in order. An enum is a tag byte
+//! followed by that variant's fields.
 
 use super::client::{read_failure, read_put, read_reason, write_failure, write_put, write_reason};
 use super::source::Source;
@@ -111,7 +111,7 @@ structs! {
     Entry { stamp, tie, bytes }
 }
 
-/// Encodes a sibling as a record that has nothing else, with a summary in place of a large collection.
+/// Encodes a sibling as a record with only that sibling, with a summary in place of a large collection.
 fn encode_sibling(sibling: &Sibling) -> Bytes {
     let record = Record::with_only(sibling.clone());
     if record.large_collections().next().is_some() {
@@ -172,7 +172,7 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
-/// Reads a count and so many items. Allocates little before the items are there.
+/// Reads a count and that many items. It does not trust the count for preallocation.
 pub(super) fn read_list<T>(
     r: &mut Source<'_>,
     mut read: impl FnMut(&mut Source<'_>) -> Result<T, WireError>,

@@ -1,4 +1,4 @@
-//! Reads the fields of every variant.
+//! Decodes the fields of each message variant.
 
 use super::client::{read_done, read_failure, read_put};
 use super::field::Field;
@@ -248,7 +248,7 @@ fn read_fence(r: &mut Source<'_>) -> Result<u64, BadBytes> {
     if r.r.remaining() > 0 { r.r.varint() } else { Ok(0) }
 }
 
-/// Reads a mark at the end of a message, where it may be left out. A dot with number 0 stands for none.
+/// Reads an optional mark at the end of a message. A dot with sequence number 0 means no mark.
 fn read_mark(r: &mut Source<'_>) -> Result<Option<Mark>, BadBytes> {
     if r.r.remaining() == 0 {
         return Ok(None);

@@ -7,7 +7,7 @@ use gramme_core::Key;
 use gramme_core::codec::{BadBytes, Reader};
 use gramme_core::frontier::{Frontier, read_frontier};
 use gramme_core::seen::{Seen, read_seen};
-/// A reader, with the buffer that it reads. Values are slices of this buffer.
+/// A reader together with its buffer, so that values can be slices of that buffer.
 pub(super) struct Source<'a> {
     pub(super) r: Reader<'a>,
     pub(super) whole: &'a Bytes,
@@ -26,7 +26,7 @@ impl Source<'_> {
         self.r.bytes_of(self.whole)
     }
 
-    /// Reads a length of four bytes, and has `read` read no more than so many.
+    /// Reads a four-byte length, and runs `read` on that many bytes.
     pub(super) fn nested<T>(
         &mut self,
         read: impl FnOnce(&mut Source<'_>) -> Result<T, WireError>,

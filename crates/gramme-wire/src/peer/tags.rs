@@ -1,4 +1,4 @@
-//! The numbers that stand for messages and their parts. They never change.
+//! The tags that identify messages and their parts on the wire. They never change.
 
 pub(super) const READ: u8 = 1;
 pub(super) const READ_REPLY: u8 = 2;

@@ -1,4 +1,4 @@
-//! Writes the fields of every variant.
+//! Encodes the fields of each message variant.
 
 use super::client::{write_done, write_failure, write_put};
 use super::field::Field;
@@ -369,7 +369,7 @@ fn write_fence(w: &mut FrameWriter<'_>, fence: u64) {
     }
 }
 
-/// Stands for no mark before another field.
+/// Placeholder for a missing mark when another field follows.
 const NO_MARK: Mark = Mark { dot: Dot::new(Incarnation(0), 0), checksum: 0 };
 
 fn write_mark(w: &mut FrameWriter<'_>, mark: Option<&Mark>) {

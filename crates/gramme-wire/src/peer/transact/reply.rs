@@ -1,4 +1,4 @@
-//! Encodes a [`Reply`] with its kinds, so that the door can write it in the protocol version of its client.
+//! Encodes a [`Reply`] with its types intact, so that the door can render it in its client's RESP version.
 
 use crate::frame::WireError;
 use crate::outgoing::FrameWriter;
@@ -76,5 +76,5 @@ fn read_nested(r: &mut Source<'_>, depth: usize) -> Result<Reply, WireError> {
     })
 }
 
-/// More levels than the reply of a script may have.
+/// Deeper than a script's reply may be nested.
 const DEPTH_MAX: usize = 128;
