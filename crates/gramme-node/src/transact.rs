@@ -1,5 +1,5 @@
-//! Runs Redis commands over any keys so that the cluster behaves as one Redis: two-phase locking in memory, for batches of commands
-//! that are called rounds (`docs/commands.md`).
+//! Runs Redis commands so that the cluster behaves like a single Redis server. Commands are batched into rounds, which use in-memory
+//! two-phase locking (`docs/commands.md`).
 //!
 //! ```text
 //! as a door        door      sends a run to its executor, and grants one claim on it at a time
@@ -48,7 +48,7 @@ use gramme_wire::transact::Transact;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Takes a message from another shard of any node, or from this one.
+/// Dispatches a message from any shard in the cluster, including this one.
 pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: Mono) {
     node.0.rounds.keep_ticking();
     match message {
@@ -75,7 +75,7 @@ pub(crate) fn receive(node: &Node, from: Address, message: Transact, deadline: M
         Transact::Granted(gramme_wire::transact::Granted { owner, .. })
         | Transact::Blocked { owner, .. }
         | Transact::Wound { owner } => {
-            // The round has ended, or begun again. Its `Release` may have overtaken its `Lock`, or missed this shard.
+            // The round has ended or restarted. Its `Release` may have overtaken its `Lock`, or missed this shard.
             if !to_round(node, owner.round, Some(owner), from, message) {
                 send(node, from, Transact::Release { owner });
             }
@@ -93,14 +93,14 @@ fn is_running(node: &Node, owner: Owner) -> bool {
     is_present && owner.executor == node.address()
 }
 
-/// Hands a message to a round of this shard. Returns `false` if the round has ended, or the attempt of this owner.
+/// Delivers a message to a round on this shard. Returns `false` if the round, or this owner's attempt, has ended.
 fn to_round(node: &Node, round: u64, owner: Option<Owner>, from: Address, message: Transact) -> bool {
     let mailbox = node.0.rounds.mailboxes.borrow().get(&round).cloned();
     let mailbox = mailbox.filter(|_| owner.is_none_or(|owner| is_running(node, owner)));
     mailbox.map(|mailbox| mailbox.push(Mail::Message(from, message))).is_some()
 }
 
-/// Sends a message to a shard. Returns `false` if it surely does not arrive.
+/// Sends a message to a shard. Returns `false` if it definitely will not arrive.
 fn send(node: &Node, to: Address, message: Transact) -> bool {
     send_by(
         node,
@@ -121,7 +121,7 @@ fn send_by(node: &Node, to: NodeId, partition: PartitionId, message: Transact, d
     node.0.routes.tell_once(to, partition, request, deadline)
 }
 
-/// Hands a message to a shard of this process.
+/// Delivers a message to a shard of this process.
 fn pass_on(node: &Node, shard: usize, from: Address, message: Transact, deadline: Mono) {
     if shard == node.0.options.shard {
         receive(node, from, message, deadline);
@@ -130,13 +130,13 @@ fn pass_on(node: &Node, shard: usize, from: Address, message: Transact, deadline
     }
 }
 
-/// The shard of this node that owns a partition. A peer with as many shards has the same number for it.
+/// The shard of this node that owns a partition. The number is the same on any peer with as many shards.
 fn shard_of(node: &Node, partition: PartitionId) -> usize {
     usize::from(partition.0) % node.0.options.shards
 }
 
-/// Keeps the items of a message that are about this shard's partitions. Returns the others, by shard: a peer with another number
-/// of shards has sent them.
+/// Keeps the items that belong to this shard's partitions, and returns the others by shard. There are others only if the sender has a
+/// different number of shards.
 fn split_by_shard<T>(
     node: &Node,
     items: &mut Vec<T>,
@@ -151,7 +151,7 @@ fn split_by_shard<T>(
     others
 }
 
-/// Tells all shards of all nodes that a command may keep some of them busy for so long, if that could be taken for a failure.
+/// Warns all shards of all nodes that a command may keep some of them busy for `ms`, if that is long enough to look like a failure.
 async fn announce_work(node: &Node, ms: u64) {
     if ms < BUSY_FROM_MS {
         return;
@@ -161,7 +161,7 @@ async fn announce_work(node: &Node, ms: u64) {
         (0..node.0.options.shards)
             .for_each(|shard| _ = send(node, Address { node: member, shard: shard as u8 }, busy.clone()));
     }
-    // The messages must leave before the work begins.
+    // Let the messages go out before the work starts.
     node.0.env.yield_now().await;
 }
 

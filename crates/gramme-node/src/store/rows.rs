@@ -1,7 +1,7 @@
-//! Encodes a node's state as rows of the engine, and decodes it. Byte tables: `docs/format/rows.md`.
+//! The row formats in which a node stores its state. `docs/format/rows.md` has the byte tables.
 //!
-//! Every row key is `partition u16 big-endian, kind u8, rest`. A partition's rows are neighbours in key order, so that
-//! the partition can be scanned, moved and dropped as a unit (the paper, 6.2 strategy 3).
+//! Every row key is `partition u16 big-endian, kind u8, rest`. A partition's rows are contiguous in key order, so the partition can be
+//! scanned, moved and dropped as a unit (the paper, 6.2 strategy 3).
 
 use crate::data_state::{DataState, HomeCopy};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ pub const KIND_PEER: u8 = 0x02;
 pub const KIND_BUCKET: u8 = 0x03;
 /// A home's record of a key: `rest` = the key, joined with its bucket.
 pub const KIND_DATA: u8 = 0x11;
-/// A hint: the record that a fallback keeps of a key, and the homes for which it keeps the record.
+/// A hint: a fallback's record of a key, and the homes that it is meant for.
 pub const KIND_HINT: u8 = 0x12;
 /// A row of a replica's seen clock: `rest` = incarnation.
 pub const KIND_SEEN: u8 = 0x13;
@@ -40,28 +40,27 @@ pub const KIND_MEMBERS: u8 = 0x17;
 /// The time of a hint store's first hint: `rest` empty.
 pub const KIND_HINTS_SINCE: u8 = 0x1a;
 
-/// The checkpoint of a home's hash tree. Its value is empty once the tree has changed: `rest` empty.
+/// The checkpoint of a home's Merkle tree, emptied as soon as the tree changes: `rest` empty.
 pub const KIND_TREE: u8 = 0x1b;
-/// An entry of the list of records that a home may let go some day: `rest` = the time at which to look, in seconds
-/// since 1970 as u32 big-endian, and the key. The row with an empty `rest` says up to which incarnation the list is
-/// whole.
+/// An entry in the due list, which indexes the records that a home may eventually reclaim: `rest` = the time to check it, in Unix seconds
+/// as u32 big-endian, then the key. The row with an empty `rest` is the bookmark: the incarnation up to which the list is complete.
 pub const KIND_DUE: u8 = 0x1c;
 /// A home's reclaim frontier: `rest` empty.
 pub const KIND_FRONTIER: u8 = 0x1d;
-/// The set of those writes of an ended incarnation that exist, kept by every node: `rest` = incarnation.
+/// The valid writes of a dead incarnation, stored by every node: `rest` = incarnation.
 pub const KIND_END: u8 = 0x1e;
-/// The value of [`gramme_storage::LOSS_ROW`] at the last loss that the partition has noted; `rest` empty. Node-wide, it is the
-/// last loss that the acceptor has noted.
+/// The value of [`gramme_storage::LOSS_ROW`] at the last data loss that the partition has handled; `rest` empty. The node-wide row of this
+/// kind holds the same for the Paxos acceptor.
 pub const KIND_LOSS_NOTED: u8 = 0x1f;
 /// A gossip entry about the cluster; node-wide, `rest` = the bytes of its name.
 pub const KIND_CLUSTER: u8 = 0x20;
-/// This member's promise, and the layout that it has accepted, in the vote on the next layout; node-wide, `rest` empty.
+/// The Paxos acceptor's promise and accepted value for the next layout; node-wide, `rest` empty.
 pub const KIND_ACCEPTOR: u8 = 0x21;
 
-/// An element of a large collection, of which a home's record has the summary: `rest` = the key's length as u16 big-endian, the
-/// key, joined with its bucket, and the element's name.
+/// An element of a large collection, whose summary is in the home's record: `rest` = the key's length as u16 big-endian, the key joined
+/// with its bucket, and the element's name.
 pub const KIND_ELEMENT: u8 = 0x22;
-/// The same of a hint.
+/// Like [`KIND_ELEMENT`], for a hint.
 pub const KIND_HINT_ELEMENT: u8 = 0x23;
 
 /// The row key of an element of the record in `row`.
@@ -99,12 +98,12 @@ pub fn node_row(kind: u8, rest: &[u8]) -> Bytes {
     row(NODE_ROWS, kind, rest)
 }
 
-/// The row key of an entry under [`KIND_DUE`]: the time at which to look, and the joined key.
+/// The row key of a [`KIND_DUE`] entry, from the time to check it and the joined key.
 pub fn due_row(partition: PartitionId, at_s: u32, key: &[u8]) -> Bytes {
     row(partition.0, KIND_DUE, &[&at_s.to_be_bytes()[..], key].concat())
 }
 
-/// Returns the time and the key of an entry, or `None` if the row is no entry.
+/// Returns the time and key of a [`KIND_DUE`] entry, or `None` if the row is not one.
 pub fn due_of(entry: &Bytes) -> Option<(u32, Key)> {
     let rest = rest(entry);
     let at_s = rest.first_chunk::<4>()?;
@@ -120,8 +119,7 @@ pub fn row(partition: u16, kind: u8, rest: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// Returns the partition of a row key, or of the beginning of one, if it belongs to home data; `None` for other kinds
-/// of rows.
+/// Returns the partition of a [`KIND_DATA`] row key or key prefix, and `None` for other kinds.
 pub fn partition_of_home_data(row: &[u8]) -> Option<PartitionId> {
     match row {
         [high, low, KIND_DATA, ..] => Some(PartitionId(u16::from_be_bytes([*high, *low]))),
@@ -148,7 +146,7 @@ pub fn encode_seen(row: &SeenRow, last_stamp: Stamp) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_seen`] back.
+/// Decodes the output of [`encode_seen`].
 pub fn decode_seen(bytes: &[u8]) -> Result<(SeenRow, Stamp), BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     let last_stamp = Stamp(r.u64()?);
@@ -179,7 +177,7 @@ pub(crate) fn encode_replica(incarnation: Incarnation, copy: &HomeCopy) -> Bytes
     close(w)
 }
 
-/// Reads [`encode_replica`] back. After a restart a home takes a new incarnation.
+/// Decodes the output of [`encode_replica`]. A home takes a new incarnation after a restart.
 pub(crate) fn decode_replica(bytes: &[u8]) -> Result<(Incarnation, HomeCopy), BadBytes> {
     let mut r = unseal(bytes, REPLICA_VERSION)?;
     let (incarnation, generation) = (Incarnation(r.u64()?), r.u64()?);
@@ -207,7 +205,7 @@ pub(crate) fn encode_members(members: &BTreeMap<NodeId, Remembered>) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_members`] back.
+/// Decodes the output of [`encode_members`].
 pub(crate) fn decode_members(bytes: &[u8]) -> Result<BTreeMap<NodeId, Remembered>, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     let mut members = BTreeMap::new();
@@ -226,7 +224,7 @@ pub(crate) fn encode_frontier(frontier: &Frontier) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_frontier`] back.
+/// Decodes the output of [`encode_frontier`].
 pub(crate) fn decode_frontier(bytes: &[u8]) -> Result<Frontier, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     let frontier = read_frontier(&mut r)?;
@@ -234,7 +232,7 @@ pub(crate) fn decode_frontier(bytes: &[u8]) -> Result<Frontier, BadBytes> {
     Ok(frontier)
 }
 
-/// Encodes the set of those writes of an ended incarnation that exist, and whether the set is final.
+/// Encodes the set of a dead incarnation's valid writes, and whether that set is final.
 pub fn encode_end(end: &End) -> Bytes {
     let mut w = Writer::new();
     w.u8(VERSION);
@@ -242,7 +240,7 @@ pub fn encode_end(end: &End) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_end`] back.
+/// Decodes the output of [`encode_end`].
 pub fn decode_end(bytes: &[u8]) -> Result<End, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     let end = read_end(&mut r)?;
@@ -258,7 +256,7 @@ pub(crate) fn encode_known(name: &Name, entry: &Entry) -> Bytes {
     close(w)
 }
 
-/// Reads `encode_known` back.
+/// Decodes the output of `encode_gossip`.
 pub fn decode_known(bytes: &[u8]) -> Result<(Name, Entry), BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     let known = read_entry(&mut r)?;
@@ -273,7 +271,7 @@ pub fn encode_incarnation(incarnation: Incarnation) -> Bytes {
     close(w)
 }
 
-/// Encodes how far the list of records that may go is whole: up to this incarnation of the home.
+/// Encodes the due list's bookmark: the home's incarnation up to which the list is complete.
 pub fn encode_bookmark(incarnation: Incarnation) -> Bytes {
     let mut w = Writer::new();
     w.u8(VERSION);
@@ -282,8 +280,8 @@ pub fn encode_bookmark(incarnation: Incarnation) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_bookmark`] back. Refuses the bookmark of a list without tombstones (`LISTS_TOMBSTONES`), so that the
-/// home makes its list anew.
+/// Decodes the output of [`encode_bookmark`]. Rejects the bookmark of a list that omits tombstones (`LISTS_TOMBSTONES`), so that the home
+/// rebuilds the list.
 pub fn decode_bookmark(bytes: &[u8]) -> Result<Incarnation, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     let incarnation = Incarnation(r.u64()?);
@@ -302,7 +300,7 @@ pub fn encode_since(since_ms: u64) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_since`] back.
+/// Decodes the output of [`encode_since`].
 pub fn decode_since(bytes: &[u8]) -> Result<u64, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     let since_ms = r.u64()?;
@@ -322,7 +320,7 @@ pub fn encode_hint(homes: &[NodeId], record: &[u8]) -> Bytes {
     w.into_bytes()
 }
 
-/// Reads [`encode_hint`] back; the record carries its own checksum.
+/// Decodes the output of [`encode_hint`]. The record carries its own checksum.
 pub fn decode_hint(bytes: &Bytes) -> Result<(Vec<NodeId>, Record, Bytes), BadBytes> {
     let mut r = Reader::new(bytes);
     match r.u8()? {
@@ -338,7 +336,7 @@ pub fn decode_hint(bytes: &Bytes) -> Result<(Vec<NodeId>, Record, Bytes), BadByt
     Ok((homes, decode_record(&encoded)?, encoded))
 }
 
-/// Encodes the checkpoint of a partition's hash tree.
+/// Encodes the checkpoint of a partition's Merkle tree.
 pub fn encode_tree(tree: &Tree) -> Bytes {
     let mut w = Writer::with_capacity(64);
     w.u8(VERSION);
@@ -347,8 +345,7 @@ pub fn encode_tree(tree: &Tree) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_tree`] back. Refuses a tree that counts tombstones (`SKIPS_TOMBSTONES`), so that the home builds the
-/// tree anew.
+/// Decodes the output of [`encode_tree`]. Rejects a tree that includes tombstones (`SKIPS_TOMBSTONES`), so that the home rebuilds it.
 pub fn decode_tree(bytes: &[u8]) -> Result<Tree, BadBytes> {
     let mut r = unseal(bytes, VERSION)?;
     if r.u8()? | 2 != SKIPS_TOMBSTONES {
@@ -371,7 +368,7 @@ pub fn encode_element(name: &[u8], entries: &[&[Version]]) -> Bytes {
     close(w)
 }
 
-/// Reads [`encode_element`] back from a row. Also returns the element's name.
+/// Decodes the output of [`encode_element`]. Also returns the element's name.
 pub fn decode_element(row: &[u8], bytes: &Bytes) -> Result<(Bytes, Row), BadBytes> {
     let (mut r, mut entries) = (unseal(bytes, VERSION)?, Vec::with_capacity(1));
     let name = if name_in(row).len() > ELEMENT_ROW_NAME_BYTES_MAX { r.slice()? } else { name_in(row) };

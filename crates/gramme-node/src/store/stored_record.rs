@@ -1,4 +1,4 @@
-//! A record as the store keeps it, and the lock on one row.
+//! The stored form of a record, and the per-row lock.
 
 use super::Store;
 use bytes::Bytes;
@@ -10,13 +10,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A record as it is on the disk and on the wire. It is decoded when somebody looks into it: most records are only passed
-/// on, compared or replaced.
+/// A record in its disk and wire encoding. It is decoded lazily, because most records are only forwarded, compared or replaced.
 #[derive(Debug, Default)]
 pub(crate) struct StoredRecord {
     decoded: OnceCell<Record>,
-    /// Empty if the key has no record. If the record is that of a large collection, the elements are left out: see
-    /// [`super::large`].
+    /// Empty if the key has no record. Omits the elements of a large collection: see [`super::large`].
     pub(crate) encoded: Bytes,
     pub(super) is_large: bool,
     /// In a hint store, the homes that the record is for.
@@ -24,7 +22,7 @@ pub(crate) struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// Encodes a record into a new buffer. So a cached record does not keep the socket buffer that it arrived in alive.
+    /// Encodes a record into a new buffer, so that a cached record does not pin the socket buffer that it arrived in.
     pub(crate) fn new(record: &Record) -> StoredRecord {
         match record.large_collections().next() {
             None => StoredRecord::sound(encode_record(record)),
@@ -32,17 +30,17 @@ impl StoredRecord {
         }
     }
 
-    /// Makes the stored form of an encoded record. The caller must have checked that it can be decoded.
+    /// Wraps an encoded record. The caller must have checked that it decodes.
     pub(crate) fn sound(encoded: Bytes) -> StoredRecord {
         StoredRecord { decoded: OnceCell::new(), encoded, is_large: false, hint_for: Vec::new() }
     }
 
-    /// Makes the stored form of a record that was just decoded from these bytes.
+    /// Wraps a record that was just decoded from `encoded`.
     pub(crate) fn decoded(record: Record, encoded: Bytes, hint_for: Vec<NodeId>) -> StoredRecord {
         StoredRecord { decoded: record.into(), encoded, is_large: false, hint_for }
     }
 
-    /// Makes the stored form of a large collection. `encoded` has the summary of its elements.
+    /// Wraps a large collection. `encoded` holds the summary of its elements.
     pub(super) fn large(record: Record, encoded: Bytes, hint_for: Vec<NodeId>) -> StoredRecord {
         StoredRecord { is_large: true, ..StoredRecord::decoded(record, encoded, hint_for) }
     }
@@ -58,13 +56,13 @@ impl StoredRecord {
         self.is_large.then(|| self.record().large_collections()).into_iter().flatten()
     }
 
-    /// Returns about how many bytes the rows of the elements have.
+    /// Returns the approximate size of the element rows.
     pub(crate) fn element_bytes(&self) -> usize {
         if self.is_large { element_bytes(self.record()) } else { 0 }
     }
 
-    /// Returns the record's bytes for a node that may have nothing of the key: with all elements, unless they have more than so many
-    /// bytes. Then the node fetches them.
+    /// Encodes the record for a node that may not have the key at all. Includes the elements unless they exceed `bytes_max`, in which case
+    /// the node fetches them.
     pub(crate) fn whole_up_to(&self, bytes_max: usize) -> Bytes {
         let is_whole = self.is_large && self.element_bytes() <= bytes_max;
         if is_whole { encode_record(self.record()) } else { self.encoded.clone() }
@@ -84,7 +82,7 @@ impl StoredRecord {
         }
     }
 
-    /// Returns about how many bytes of memory the cache takes for this record, which has this row.
+    /// Estimates the memory that this record uses in the cache.
     pub(super) fn cost_bytes(&self, row: &Bytes) -> usize {
         let lists = match (self.decoded.get(), Glance::of(&self.encoded)) {
             (None, Some(one)) => one.clock_bytes_max() + size_of::<Sibling>(),
@@ -97,23 +95,22 @@ impl StoredRecord {
     }
 }
 
-/// Returns about how many bytes the elements of a record's large collections have. Siblings share nearly all of them.
+/// Returns the approximate size of the elements of a record's large collections. Siblings share nearly all of them.
 pub(crate) fn element_bytes(record: &Record) -> usize {
     record.large_collections().map(|elements| elements.bytes() as usize).max().unwrap_or(0)
 }
 
-/// What an element of a decoded collection takes, with its entry in the index for scans.
+/// Memory per element of a decoded collection, including its entry in the scan index.
 pub(super) const ELEMENT_BYTES: usize = 265;
 
-/// What a record takes beside its own bytes: its place in the cache's tables, the heads of its buffers, and what the
-/// buffers and the allocator round up.
+/// Memory overhead per record: its entries in the cache's tables, buffer headers, and rounding by buffers and the allocator.
 const AROUND_BYTES: usize = 320;
 
 pub(super) fn is_hint(row: &Bytes) -> bool {
     row.get(2) == Some(&crate::store::rows::KIND_HINT)
 }
 
-/// The lock on one row. Its holder alone may change the row. Dropping it passes the lock to the next caller that waits.
+/// The lock on one row. Only its holder may change the row. Dropping it passes the lock to the next waiter.
 pub(crate) struct RowLock {
     pub(super) store: Rc<Store>,
     pub(super) row: Bytes,

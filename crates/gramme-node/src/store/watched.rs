@@ -1,4 +1,4 @@
-//! Rows for which somebody waits until they change.
+//! Lets tasks wait for a row to change.
 
 use super::Store;
 use crate::env::Mono;
@@ -8,8 +8,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Each watcher has an entry of its own, under its row and its number. A signal that they shared would keep the tasks of all former
-/// watchers in memory until the row changes.
+/// Each watcher has its own entry, keyed by row and a serial number. A shared signal would keep the tasks of all former watchers in memory
+/// until the row changes.
 #[derive(Default)]
 pub(super) struct Watched {
     watchers: BTreeMap<(Bytes, u64), Rc<Changes>>,
@@ -34,7 +34,7 @@ impl Watched {
     }
 }
 
-/// Somebody who waits for changes of a row.
+/// A subscription to the changes of one row.
 pub(crate) struct Watcher {
     store: Rc<Store>,
     entry: (Bytes, u64),
@@ -42,7 +42,7 @@ pub(crate) struct Watcher {
 }
 
 impl Store {
-    /// Begins to note the changes of a row.
+    /// Starts watching a row for changes.
     pub(crate) fn watch(self: &Rc<Self>, row: &Bytes) -> Watcher {
         let mut watched = self.watched.borrow_mut();
         watched.count += 1;

@@ -1,6 +1,6 @@
-//! The primary's answer to `Commit`: gives each change a dot, sends it to the other homes, and releases the locks before any disk has it.
+//! Handles `Commit` at the primary: assigns each change a dot, sends it to the other homes, and releases the locks before the sync.
 //!
-//! A change whose lock is gone, or that is sent a second time, must pass the [`fence`] first.
+//! A change that has lost its lock, or is resent, must pass the [`fence`] first.
 
 use super::fence::fence;
 use super::{kept, pass_on, send, split_by_shard};
@@ -17,7 +17,7 @@ use gramme_wire::{Failure, Put};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The partition of a change, whether its round holds the lock, and its write unless it must pass the fence first.
+/// A change's partition, whether its round holds the lock, and its write (`None` if it must pass the fence first).
 type Started<'n> = (PartitionId, bool, Option<Result<Begun<'n>, Failure>>);
 
 pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadline: Mono) {
@@ -67,7 +67,8 @@ pub(super) async fn apply(node: &Node, from: Address, mut commit: Commit, deadli
     }
 }
 
-/// Returns the changes that this shard stores. Keeps those of transactions, or passes them on to other shards.
+/// Returns the changes that this shard must store. For a first commit, also keeps a copy of its transactions' changes; for a resent one,
+/// passes the other changes to their shards.
 fn own_changes(node: &Node, from: Address, commit: &mut Commit, deadline: Mono) -> Vec<Arc<Change>> {
     if commit.again.is_none() {
         kept::keep(node, commit);
@@ -82,7 +83,7 @@ fn own_changes(node: &Node, from: Address, commit: &mut Commit, deadline: Mono) 
     std::mem::take(&mut commit.changes)
 }
 
-/// Appends a change, and sends it to the other homes. With `is_stored` the record has the change already, and is only sent.
+/// Appends a change, and sends it to the other homes. If `is_stored`, the record already has the change, and is only sent.
 pub(super) async fn begin<'n>(
     node: &'n Node,
     partition: PartitionId,
@@ -99,7 +100,7 @@ pub(super) async fn begin<'n>(
     coordinate::begin_as_primary(node, partition, &mut put, Origin::Round(decided), deadline).await
 }
 
-/// Returns how long a primary waits for W nodes, if each may be busy for so many milliseconds.
+/// Returns how long a primary waits for W nodes, if each may be busy for `work_ms`.
 pub(super) fn time_for(work_ms: u64) -> Duration {
     Duration::from_millis((REQUEST_MS + 2 * work_ms).min(REQUEST_MS_MAX))
 }

@@ -1,7 +1,7 @@
-//! The door's side of a run: sends it to its executor, and makes sure that it is committed at most once.
+//! The door's side of a run: sends it to an executor, and ensures that it commits at most once.
 //!
-//! An executor commits a run only after the door has granted it a claim, and the door grants one claim at a time. Until then the door
-//! may send the run elsewhere, or say that nothing was applied. If the executor is lost after that, the run may have been applied.
+//! An executor needs the door's claim to commit a run, and the door grants one claim at a time. While no claim is out, the door may resend
+//! the run elsewhere, or report `not_applied`. If it loses an executor that holds the claim, the run may have been applied.
 
 use super::{announce_work, send, send_by};
 use crate::env::Mono;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Has commands run, and returns their replies.
+/// Submits a run, and returns its replies.
 pub(crate) async fn submit(
     node: &Node,
     mut run: Run,
@@ -64,7 +64,7 @@ struct Submission<'n> {
     id: u64,
     route: Route,
     run: Arc<Run>,
-    /// After this time no executor begins to commit the run.
+    /// No executor starts to commit the run after this time.
     deadline: Mono,
 }
 
@@ -98,7 +98,7 @@ impl Submission<'_> {
         })
     }
 
-    /// Sends the run to the first executor that takes it, and returns that one. This node comes last.
+    /// Sends the run to the first reachable executor, and returns its id. This node is the last resort.
     fn send(&self, avoided: &mut Vec<NodeId>, with_scripts: bool) -> NodeId {
         let (node, queue) = (self.node, &self.route.queue);
         let partition =
@@ -122,11 +122,11 @@ impl Submission<'_> {
         }
     }
 
-    /// Waits for news of the run. Also returns whether an executor has the claim.
+    /// Waits for the next event of the run. Also returns whether an executor holds the claim.
     async fn news(&self) -> (News, bool) {
         poll_fn(|cx| {
             self.with(|submitted| match submitted.news.take() {
-                // An executor has claimed the run since it was found overdue.
+                // An executor may have claimed the run after it became overdue.
                 Some(News::Overdue) | None if submitted.claim.is_some() => wait(submitted, cx),
                 Some(news) => Poll::Ready((news, submitted.claim.is_some())),
                 None => wait(submitted, cx),
@@ -171,7 +171,7 @@ fn without_long_scripts(run: &Arc<Run>) -> Arc<Run> {
     run
 }
 
-/// Answers an executor that wants to commit runs of this door.
+/// Handles an executor's request for claims on this door's runs.
 pub(super) fn claim(node: &Node, from: Address, round: u64, claims: Vec<Claim>) {
     let tickets = claims.into_iter().map(|claim| (claim.ticket, grant_claim(node, from, claim))).collect();
     send(node, from, Transact::Claimed { round, tickets });
@@ -181,7 +181,7 @@ fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Clai
     let Some(came) = node.0.rounds.submitted.borrow().get(&id).map(|submitted| submitted.came) else {
         return false;
     };
-    // While this node stood still, the client may have given up and written elsewhere.
+    // While this node was frozen, the client may have given up and written elsewhere.
     let is_stale = node.may_have_waited(came) && !node.0.reach.borrow().is_busy(node.0.env.now());
     let mut all = node.0.rounds.submitted.borrow_mut();
     let Some(submitted) = all.get_mut(&id) else { return false };
@@ -198,7 +198,7 @@ fn grant_claim(node: &Node, executor: Address, Claim { id, ticket, taken }: Clai
     true
 }
 
-/// Takes an executor's last word on a run.
+/// Handles an executor's final result for a run.
 pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Result<Ran, Box<Failure>>) {
     let mut all = node.0.rounds.submitted.borrow_mut();
     let Some(submitted) = all.get_mut(&id) else { return };
@@ -212,5 +212,5 @@ pub(super) fn ran(node: &Node, from: Address, id: u64, ticket: u64, result: Resu
     submitted.notify(News::Ran(result));
 }
 
-/// The name of the queue in which the doors' rounds meet while they would conflict.
+/// The name of the queue that all doors share under high contention.
 const SHARED_QUEUE: &[u8] = b":";

@@ -1,7 +1,7 @@
-//! Sends the event `expired` without anybody touching the key (`docs/notifications.md#expired`).
+//! Publishes the `expired` event for keys that no client touches (`docs/notifications.md#expired`).
 //!
-//! When a timer runs out, the primary locks the key, reads a majority of its homes, and replaces the value with a tombstone if it has
-//! not been extended. The tombstone is what keeps other nodes, and later writes, from sending the event again.
+//! When a timer fires, the primary locks the key, reads a majority of its homes, and replaces the value with a tombstone unless its TTL has
+//! been extended. The tombstone stops other nodes, and later writes, from publishing the event again.
 
 use super::takeover::{self, Standing};
 use crate::coordinate::{self, within};
@@ -43,10 +43,10 @@ pub(crate) fn watch_expiry(node: &Node) {
 
 async fn expire_due(node: &Node) {
     loop {
-        // This is 0 while the node is not sure of the time: a wrong clock must not delete values.
+        // This is 0 while the node does not trust its system clock: a wrong clock must not delete values.
         let (now_ms, homes) = (node.0.env.past_ms(0), node.homes());
         let mut due: Vec<(&Rc<Replica>, Key)> = Vec::new();
-        // Partitions take turns, so that none waits for the backlog of another.
+        // Round-robin over the partitions, so that none waits for another's backlog.
         while due.len() < EXPIRING_TOGETHER_MAX {
             let before = due.len();
             due.extend(homes.iter().filter_map(|(_, home)| Some((home, home.pop_timer(now_ms)?))));
@@ -67,7 +67,7 @@ async fn expire_due(node: &Node) {
     }
 }
 
-/// Returns `None` if the key must be looked at again.
+/// Returns `None` if the key must be retried.
 async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<()> {
     let (env, partition, settings) = (&node.0.env, home.partition(), node.settings(key.bucket()));
     let own = node.0.store.latest(&home.row(key)).await.ok()?;
@@ -88,7 +88,7 @@ async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<(
     let in_reach = 1 + node.peers().filter(|&peer| node.reaches(peer)).count();
     let need = settings.r.resolve(n).unwrap_or(n).max(in_reach.min(n / 2 + 1));
     let (record, _) = coordinate::read_into_own_copy(node, partition, key, need, deadline).await.ok()?;
-    // If another home knew of an extension, merging it has set the next timer.
+    // If another home had a longer TTL, the merge has set the next timer.
     if env.notifications().owes_expired(&record, settings.mode, now_ms) {
         let burial = coordinate::bury_as_primary(node, key, now_ms, deadline).await.ok()?;
         drop(lock);
@@ -100,6 +100,6 @@ async fn expire(node: &Node, home: &Replica, key: &Key, now_ms: u64) -> Option<(
     Some(())
 }
 
-/// A key that a slow script has locked must not hold up the others.
+/// Short, so that a key locked by a slow script does not delay the others.
 const LOCK_WAIT: Duration = Duration::from_millis(100);
 const RETRY_MS: u64 = 100;

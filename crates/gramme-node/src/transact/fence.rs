@@ -1,5 +1,5 @@
-//! The fence for a change whose lock is gone, or that is sent a second time. The primary locks the key anew and reads all homes in
-//! reach. It stores the change only if the key has nothing that the round did not see.
+//! The fence for a change that has lost its lock, or is resent. The primary locks the key again and reads all reachable homes. It stores
+//! the change only if the key has no write that the round did not see.
 
 use super::apply::begin;
 use super::kept;
@@ -14,7 +14,7 @@ use gramme_wire::transact::{Change, Commit, Insist};
 use gramme_wire::{Failure, Op, Reason};
 use std::time::Duration;
 
-/// Stores a change only if its key is still as the round saw it. If the key has the change already, that counts as done.
+/// Stores a change only if its key is still as the round saw it. Also succeeds if the key already has the change.
 pub(super) async fn fence<'n>(
     node: &'n Node,
     partition: PartitionId,
@@ -33,7 +33,7 @@ pub(super) async fn fence<'n>(
             .map_err(refuse)?;
         node.until(deadline, &fences.moved, || place.is_first().then_some(())).await.ok_or_else(too_late)?;
     }
-    // Two nodes may send a kept change at the same time, so those who hold the round's lock take turns too.
+    // Two nodes may send the same kept change at once, so changes that hold the round's lock are serialized too.
     let _turn = node.0.store.lock(&kept::turn_name(key)).await;
     if !is_held && !place.has_lock() {
         let locking = within(node, deadline, node.lock_locally(partition, key, Stamp(0)));
@@ -51,7 +51,7 @@ pub(super) async fn fence<'n>(
     seen.join(&read);
     if !record.siblings().iter().all(|sibling| seen.covers(sibling.dot)) {
         place.refused();
-        // The later writes may be built on this very change.
+        // The later writes may have built on this very change.
         return Err(Failure::maybe_applied(Reason::Unexpected));
     }
     if node.0.env.now() >= deadline {
@@ -107,5 +107,5 @@ async fn become_primary(
     Err(Reason::Unavailable)
 }
 
-/// How long the fence waits for the last home in reach.
+/// How long the fence waits for the slowest reachable home.
 const READ_ALL: Duration = Duration::from_millis(gramme_core::limits::SILENCE_MS);

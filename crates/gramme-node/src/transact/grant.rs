@@ -1,4 +1,4 @@
-//! The primary's answer to `Lock`: takes over if it must, waits for the locks, and sends what the keys hold.
+//! Handles `Lock` at the primary: takes over the partitions if necessary, waits for the locks, and replies with the keys' values.
 
 use super::read::{self, Reading};
 use super::takeover::{self, Standing};
@@ -32,7 +32,7 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
         let resignations = node.0.locks.resignations.get();
         let reading = async { read_values(node, &lock, &keys, &read::check(node, &lock, &keys).await).await };
         let messages = with_heartbeat(node, lock.owner, pin!(reading)).await;
-        // A member that has come into reach meanwhile may have been the primary too.
+        // A member that became reachable meanwhile may have been acting as primary too.
         if node.0.locks.resignations.get() == resignations {
             let is_held = node.0.locks.has(lock.owner);
             return messages
@@ -43,8 +43,8 @@ pub(super) async fn grant(node: &Node, executor: Address, mut lock: Lock, deadli
     }
 }
 
-/// Waits until this node is the primary of all these keys. Takes out those that the executor must ask another node for. Returns
-/// whether any are left.
+/// Waits until this node is the primary for all `keys`. Removes those for which it redirects the executor to another node. Returns whether
+/// any are left.
 async fn become_primary(
     node: &Node,
     lock: &Lock,
@@ -73,7 +73,7 @@ async fn become_primary(
             return !keys.is_empty();
         }
         takeover::await_news(node, TICK).await;
-        // The unfinished changes of the last primary come first.
+        // Let the previous primary's unfinished changes go first.
         node.0.env.yield_now().await;
     }
     false
@@ -90,7 +90,7 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
         if lock.is_slow {
             tenure.slow_from = now;
         }
-        // The timer may have stopped during a takeover. Without it, the locks of a round that has ended would stay for good.
+        // The timer may have stopped during a takeover. Without it, the locks of a round that has ended would never be released.
         node.0.rounds.keep_ticking();
         wound(node, locks.request(owner, lock.exclusive, named(), tenure));
         if !locks.table.borrow().is_waiting(owner) {
@@ -100,7 +100,7 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
         if is_over || !locks.has(owner) {
             return locks.has(owner);
         }
-        // Dividing the rounds that wait for a quick one would only make more of them compete.
+        // Report only slow holders: splitting the rounds that wait for a quick one would just add contention.
         let is_blocked = |(partition, key): &(PartitionId, &Key)| {
             locks.has_slow_holder(*partition, key, owner, node.0.env.now())
         };
@@ -114,14 +114,14 @@ async fn acquire(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)], deadl
     }
 }
 
-/// Tells the executor now and then that its request is being served. It would send it again otherwise, and each copy would add to the
-/// load of a node that is slow already.
+/// Runs `work`, and meanwhile sends the executor heartbeats. Without them it would resend its request, adding load to a node that is
+/// already slow.
 async fn with_heartbeat<T>(node: &Node, owner: Owner, mut work: Pin<&mut impl Future<Output = T>>) -> T {
     loop {
         if let Some(done) = within(node, node.0.env.now() + HEARTBEAT, work.as_mut()).await {
             return done;
         }
-        // If this node's disk has stalled, the repeated request is what moves the round to the next home.
+        // No heartbeat if this node's disk has stalled: the resent request then moves the round to the next home.
         if node.0.locks.has(owner) && node.is_fit() {
             send(node, owner.executor, Transact::Blocked { owner, keys: Vec::new() });
         }
@@ -170,8 +170,8 @@ async fn read_values(
     messages
 }
 
-/// How many keys are read from the disk, or from other homes, at the same time.
+/// How many keys are read concurrently from the disk or from other homes.
 const TOGETHER: usize = 32;
-/// How often a primary says again that a round is blocked. It repeats its wounds too, in case one was lost.
+/// How often a primary repeats `Blocked`. It repeats its wounds too, in case one was lost.
 const BLOCKED_AGAIN: Duration = Duration::from_millis(50);
 const HEARTBEAT: Duration = Duration::from_millis(150);

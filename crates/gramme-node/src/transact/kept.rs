@@ -1,8 +1,8 @@
-//! Finishes the transactions of an executor that is lost in the middle of a commit.
+//! Completes the transactions of an executor that is lost in the middle of a commit.
 //!
-//! The commit of a transaction carries all its changes to each node that stores one of them. If one of these survives, all keys get
-//! their changes; if none has the commit, nothing was stored. That needs no log and no second sync. The primaries hold the executor's
-//! locks a moment longer, and the next primaries of its partitions wait as long.
+//! A transaction's commit carries all its changes to every node that stores one of them. If one of those nodes survives, all keys get their
+//! changes; if none received the commit, nothing was stored. So there is no commit log and no second sync. The primaries hold the lost
+//! executor's locks a moment longer, and the next primaries of its partitions wait just as long.
 
 use super::send_by;
 use crate::env::Mono;
@@ -26,8 +26,8 @@ pub(super) fn keep(node: &Node, commit: &Commit) {
     }
 }
 
-/// Sends the kept changes of a lost executor to their primaries. Additions that it was to store itself stay until its process is known
-/// to have ended: if it still has them, they would count twice.
+/// Sends the kept changes of a lost executor to their primaries. Additions for which it was the primary itself wait until its process is
+/// known to have exited: if it still has them, they would count twice.
 pub(super) fn finish(node: &Node, lost: NodeId) {
     expire(node, node.0.env.now());
     let (mut due, has_stopped) = (Vec::new(), |peer| node.0.reach.borrow().has_stopped(peer));
@@ -53,11 +53,11 @@ pub(super) fn finish(node: &Node, lost: NodeId) {
     }
 }
 
-/// Forgets old commits. By then the keys may have been deleted and their tombstones removed, so that no fence would stop them.
+/// Drops old commits. Their keys may since have been deleted and the tombstones reclaimed, and then the fence could not stop them.
 pub(super) fn expire(node: &Node, now: Mono) {
     let mut kept = node.0.rounds.kept.borrow_mut();
     if !kept.is_empty() {
-        // The monotonic clock of a virtual machine may have stood still with it.
+        // Check the system clock too: the monotonic clock may stop while a virtual machine is paused.
         let time_ms = node.0.env.time_ms();
         kept.retain(|_, (at, commit)| {
             now.since(*at) < KEPT && time_ms < commit.stamp.ms() + 3 * KEPT_COMMIT_MS
@@ -65,7 +65,7 @@ pub(super) fn expire(node: &Node, now: Mono) {
     }
 }
 
-/// Returns the name of the lock under which changes of a key pass the fence one by one. No row has it.
+/// Returns the name of the lock that serializes a key's changes at the fence. It cannot collide with a row key.
 pub(super) fn turn_name(key: &Key) -> Bytes {
     [&[u8::MAX; 3], key.as_bytes()].concat().into()
 }

@@ -1,4 +1,4 @@
-//! The queues of an executor. A queue has one round at a time before its commit, and the next round takes all that has come meanwhile.
+//! An executor's queues of runs. Each queue prepares one round at a time, and its next round takes the runs that arrived meanwhile.
 
 use super::round::Round;
 use super::send;
@@ -25,7 +25,7 @@ pub(super) fn enqueue(
 ) {
     let ticket = node.0.rounds.next_number();
     let answer = |result| _ = send(node, door, Transact::Ran { id, ticket, result });
-    // This node finishes the runs of its own clients, also while it stops.
+    // Runs from this node's own clients are accepted even during shutdown.
     if let Some(reason) = node.admit().err().filter(|_| door.node != node.id()) {
         return answer(Err(Box::new(Failure::not_applied(reason))));
     }
@@ -44,7 +44,7 @@ pub(super) fn enqueue(
     }
 }
 
-/// Starts a round on a task of its own. Runs that arrive before that task's turn join the round.
+/// Starts a round in a new task. Runs that arrive before the task is first polled join the round.
 fn start_round(node: &Node, name: QueueName) {
     node.spawn("round", async move |node| {
         let jobs = take_jobs(&node, &name);
@@ -76,7 +76,7 @@ pub(super) fn leave(node: &Node, name: QueueName) {
     }
 }
 
-/// Ends a job with its result.
+/// Ends a job, and sends its result to the door.
 pub(super) fn answer(node: &Node, job: Job, result: Result<Ran, Box<Failure>>) {
     let Job { door, id, ticket, claim, .. } = job;
     let outcome = match &result {
@@ -85,17 +85,17 @@ pub(super) fn answer(node: &Node, job: Job, result: Result<Ran, Box<Failure>>) {
         Err(failure) => failure.outcome,
     };
     if !send(node, door, Transact::Ran { id, ticket, result }) {
-        // There may be room for a shorter message.
+        // A shorter message may still fit in the send queue.
         let failure = Failure { outcome, ..Failure::not_applied(Reason::Overloaded) };
         send(node, door, Transact::Ran { id, ticket, result: Err(Box::new(failure)) });
     }
     node.leave();
 }
 
-/// Ends a job that has changed nothing. With [`Reason::Locked`] its door sends it again.
+/// Fails a job that has changed nothing. On [`Reason::Locked`], its door resends it.
 pub(super) fn refuse(node: &Node, job: Job, reason: Reason) {
     answer(node, job, Err(Box::new(Failure::not_applied(reason))));
 }
 
-/// What a word counts for beside its bytes.
+/// The overhead per command word, in addition to its length.
 const WORD_BYTES: usize = 256;

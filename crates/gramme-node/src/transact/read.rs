@@ -1,9 +1,9 @@
-//! Reads keys that a round has locked. A grant includes a quorum read: the primary may have been away, and puts over HTTP enter at
-//! any home.
+//! Reads the keys that a round has locked. A grant includes a quorum read, because the primary may have missed writes while it was down,
+//! and HTTP puts enter at any home.
 //!
-//! Nearly always the primary has all that the others have. So it first asks them for the dots of their latest writes, with one message
-//! for all keys, which they answer from memory. An executor that is a home sends its dots with its request. Only a key of which they
-//! know more is read as by a get.
+//! The primary is nearly always up to date. So it first asks the other homes only for the dots of their latest writes, in one message for
+//! all keys, which they serve from memory. An executor that is a home sends its dots with its request. A full get is needed only for keys
+//! that this check does not confirm.
 
 use crate::coordinate;
 use crate::request::Health;
@@ -25,19 +25,19 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What the other homes have said of the keys of one `Lock`.
+/// What the other homes have reported about the keys of one `Lock`.
 pub(super) struct Reading {
     /// For each key, how many further homes must confirm this node's copy.
     missing: Vec<usize>,
-    /// The latest writes that they have, each with the position of its key, in order.
+    /// The homes' latest writes, each with the position of its key, sorted.
     dots: Vec<(usize, Dot)>,
-    /// Why this node takes no write that needs room.
+    /// Why this node refuses writes that need more memory or disk space, if it does.
     no_room: Option<Reason>,
-    /// The ring does not move on while a read holds its layouts.
+    /// Keeps a ring change from advancing while the read uses these layouts.
     _live: Rc<crate::live::Live>,
 }
 
-/// Asks as many other homes as a quorum needs what they have of these keys.
+/// Asks enough other homes for a quorum about their latest writes to these keys.
 pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted)]) -> Reading {
     let (live, now) = (node.live(), node.0.env.now());
     let mut missing = Vec::with_capacity(keys.len());
@@ -53,7 +53,7 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
         let others =
             if wanted.read == Read::Nothing && node.has_caught_up(*partition) { 0 } else { need - 1 };
         missing.push(others);
-        // The executor has looked before it had the lock, so an earlier primary may have written since.
+        // The executor read its copy before it had the lock, so an earlier primary may have written since.
         let executor_counts = others > 0
             && wanted.latest != Latest::Unknown
             && live.plain_homes(*partition).is_some_and(|homes| homes.contains(&executor))
@@ -73,7 +73,7 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
         };
         peers.clear();
         peers.extend(live.reads().homes(*partition).iter().copied().filter(is_well));
-        // The executor's node gets a message anyway, and so does a home that is asked for another key.
+        // Prefer nodes that get a message anyway: the executor's, and homes that are queried for another key.
         peers.sort_by_key(|home| {
             (*home != executor, !questions.contains_key(home), detector.cost(*home, now))
         });
@@ -91,7 +91,7 @@ pub(super) async fn check(node: &Node, lock: &Lock, keys: &[(PartitionId, Wanted
     Reading { missing, dots, no_room, _live: live }
 }
 
-/// Returns R, and how many nodes a read asks. Before a write that is a majority, as far as so many are in reach.
+/// Returns R, and how many nodes to read. Before a write, that is at least a majority, or all reachable nodes if there are fewer.
 fn quorum(node: &Node, lock: &Lock, bucket: &str) -> (usize, usize) {
     let n = node.0.live.borrow().reads().n();
     let r = lock.r.unwrap_or_else(|| node.settings(bucket).r).resolve(n).unwrap_or(n);
@@ -101,7 +101,7 @@ fn quorum(node: &Node, lock: &Lock, bucket: &str) -> (usize, usize) {
     (r, r.max((n / 2 + 1).min(1 + node.peers().filter(|&peer| node.reaches(peer)).count())))
 }
 
-/// Returns no answers if the home is late. The read then goes the general way, which asks others.
+/// Returns an empty list if the home times out. The read then takes the general path, which asks other homes.
 async fn ask(node: &Node, home: NodeId, keys: &[(PartitionId, Wanted)], positions: &[usize]) -> Vec<Latest> {
     let request = PeerRequest::Check { keys: positions.iter().map(|&at| keys[at].1.key.clone()).collect() };
     let timeout =
@@ -112,7 +112,7 @@ async fn ask(node: &Node, home: NodeId, keys: &[(PartitionId, Wanted)], position
     }
 }
 
-/// Answers a primary's check of one key.
+/// Replies to a primary's `Check` for one key.
 pub(crate) fn latest(node: &Node, key: &Key) -> Latest {
     latest_in(node, node.partition_of(key), key)
 }
@@ -126,7 +126,7 @@ pub(super) fn latest_in(node: &Node, partition: PartitionId, key: &Key) -> Lates
     }
 }
 
-/// What a key holds, with the batch that must be durable before a reply shows it.
+/// A key's value, with the batch that must be durable before a reply shows it.
 type Found = Result<(Grant, BatchId), Box<Failure>>;
 
 /// Reads the keys at these positions.
@@ -171,7 +171,7 @@ pub(super) async fn read(
 }
 
 impl Reading {
-    /// Whether enough homes have said that they have nothing more than this record of the key at a position.
+    /// Whether enough homes have confirmed that they have no write beyond `record` for the key at `position`.
     fn confirms(&self, position: usize, record: &Record) -> bool {
         let from = self.dots.partition_point(|(other, _)| *other < position);
         let mut dots = self.dots[from..].iter().take_while(|(other, _)| *other == position);
@@ -181,7 +181,7 @@ impl Reading {
     }
 }
 
-/// Reads a key from the disk, and from other nodes if they may have more.
+/// Reads a key from the disk, and from other nodes if they may have newer writes.
 async fn read_with_quorum(
     node: &Node,
     lock: &Lock,
@@ -212,9 +212,9 @@ async fn read_with_quorum(
             (found, has_timed_out) = read(r).await;
         }
         match found {
-            // A write that replaces everything needs no answers.
+            // A write that replaces the whole value can do without the read.
             Err(_) if wanted.read == Read::Nothing => return Ok(own.unwrap_or_default()),
-            // Homes that still answer pings are only overloaded. The round releases its locks at its deadline.
+            // Homes that still reply to pings are only overloaded, so retry. The round releases its locks at its deadline.
             Err(_)
                 if has_timed_out
                     && coordinate::answering_homes(node, *partition) >= r
@@ -224,7 +224,7 @@ async fn read_with_quorum(
     }
 }
 
-/// Returns the changes of a key that this node would refuse, so that the executor refuses their commands before it commits.
+/// Returns the kinds of changes to a key that this node would refuse, so that the executor can fail those commands before it commits.
 fn refusal(
     node: &Node,
     lock: &Lock,
@@ -239,11 +239,11 @@ fn refusal(
         return Some((Refused::All, reason));
     }
     let no_room = reading.no_room.clone().map(|reason| (Refused::Growth, reason));
-    // The homes may have counted further than a fallback knows.
+    // A fallback takes no additions, because its counter may be behind the homes'.
     no_room.or_else(|| node.home(partition).is_none().then_some((Refused::Additions, Reason::Unavailable)))
 }
 
-/// Lets an executor on another node get the elements of a large collection. Returns how they differ from the state that it has.
+/// Makes a large collection's elements available to a remote executor. Returns their delta from the executor's cached state.
 fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &Grant) -> Bytes {
     let large = grant.value.as_ref().and_then(elements_of).filter(|elements| elements.is_large());
     let Some(elements) = large.filter(|elements| Some(elements.checksum()) != wanted.base) else {
@@ -258,7 +258,7 @@ fn share_elements(node: &Node, partition: PartitionId, wanted: &Wanted, grant: &
     changes.into_bytes()
 }
 
-/// Returns what a record shows at this time.
+/// Builds a grant from the value that is visible in a record at `now_ms`.
 pub(super) fn grant_of(record: &Record, read: Read, now_ms: u64) -> Grant {
     let shown = |record: &Record| Current::from_record(record, Mode::Lww, now_ms).sibling().cloned();
     let mut value = if record.siblings().len() > 1 {
@@ -269,7 +269,7 @@ pub(super) fn grant_of(record: &Record, read: Read, now_ms: u64) -> Grant {
         shown(record)
     };
     if let Some(value) = &mut value {
-        // The entries of counters and collections are the store's own.
+        // Hide the internal metadata of counters and collections.
         value.meta.retain(|(name, _)| !name.starts_with(b"\0"));
         if read != Read::Value && matches!(value.content, Content::Value(_)) {
             value.content = Content::Value(Bytes::new());

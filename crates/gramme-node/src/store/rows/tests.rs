@@ -57,7 +57,7 @@ fn a_stored_incarnation_is_written_as_it_always_was() {
     assert_eq!(encode_incarnation(Incarnation(0x0123_4567_89ab_cdef)), golden(INCARNATION, INCARNATION_SUM));
 }
 
-/// After two numbers, one byte gives the state of a home's copy, as the first release wrote it.
+/// The state of a home's copy is the byte after the two integers, with the values that the first release wrote.
 #[test]
 fn a_stored_copy_opens_for_ever() {
     let copy = |state, pulled_from: &[u64]| HomeCopy {
@@ -187,7 +187,7 @@ fn rows_of_a_partition_stand_together_in_order_of_kind() {
     );
 }
 
-/// Gives damaged rows of one kind to their decoder. What it takes must come back when it is written again.
+/// Feeds corrupted rows of one kind to their decoder. Any row that it accepts must survive a round trip.
 fn damage<T: Debug + PartialEq>(
     stored: Bytes,
     decode: impl Fn(&Bytes) -> Result<T, BadBytes>,
