@@ -1,32 +1,31 @@
-//! How long requests took in the last minute, as a row of histograms of five seconds each. Each request
-//! counts in the newest histogram, and the oldest is dropped. So a percentile of the last 60 s (the paper,
-//! 6.5) costs one increment per request, and adding up the histograms when somebody asks for it.
+//! A sliding window of the last minute's request latencies, as a sequence of five-second histograms. Each request is recorded in the
+//! newest, and the oldest is dropped. So a percentile of the last 60 s (the paper, 6.5) costs one increment per request, plus a sum of the
+//! histograms when it is read.
 
 use hdrhistogram::Histogram;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The times of the last minute's requests; see the module. Its owner calls [`Window::turn`] every [`PART`].
+/// The last minute's request latencies. The owner calls [`Window::rotate`] every [`PART`].
 pub(crate) struct Window {
-    /// Ended parts, newest first.
+    /// Completed parts, newest first.
     parts: VecDeque<Histogram<u32>>,
     newest: Histogram<u32>,
 }
 
 impl Default for Window {
-    /// Starts without any measured time.
     fn default() -> Window {
         Window { parts: VecDeque::new(), newest: blank() }
     }
 }
 
 impl Window {
-    /// Counts a request that took this long.
+    /// Records one request's latency.
     pub(crate) fn record(&mut self, took: Duration) {
         self.newest.saturating_record(micros(took));
     }
 
-    /// Ends the newest part and forgets the one that is a minute old.
+    /// Completes the newest part, and drops the one that is a minute old.
     pub(crate) fn turn(&mut self) {
         let mut fresh =
             if self.parts.len() < PARTS { blank() } else { self.parts.pop_back().unwrap_or_else(blank) };
@@ -34,7 +33,7 @@ impl Window {
         self.parts.push_front(std::mem::replace(&mut self.newest, fresh));
     }
 
-    /// The 99th percentile over all parts that have ended, in microseconds; 0 if nothing was measured.
+    /// The 99th percentile over all completed parts, in microseconds; 0 if nothing was measured.
     pub(crate) fn p99_us(&self) -> u64 {
         let mut all = blank();
         for part in &self.parts {
@@ -44,18 +43,18 @@ impl Window {
         p99(&all)
     }
 
-    /// The 99th percentile of the part that ended last, in microseconds; 0 if nothing was measured in it.
+    /// The 99th percentile of the last completed part, in microseconds; 0 if nothing was measured in it.
     pub(crate) fn newest_p99_us(&self) -> u64 {
         self.parts.front().map_or(0, p99)
     }
 }
 
-/// Returns an empty histogram of times.
+/// Returns an empty latency histogram.
 pub(crate) fn blank() -> Histogram<u32> {
     Histogram::new_with_bounds(1, US_MAX, 2).expect("the bounds are in order")
 }
 
-/// Converts a time to the microseconds that the histograms take.
+/// Converts a latency to microseconds, clamped to the histograms' range.
 pub(crate) fn micros(took: Duration) -> u64 {
     u64::try_from(took.as_micros()).unwrap_or(u64::MAX).clamp(1, US_MAX)
 }
@@ -65,7 +64,7 @@ fn p99(histogram: &Histogram<u32>) -> u64 {
 }
 
 pub(crate) const PART: Duration = Duration::from_secs(5);
-/// The number of ended parts that are kept: those of a minute.
+/// How many completed parts are kept: one minute's worth.
 const PARTS: usize = 12;
 const US_MAX: u64 = 30_000_000;
 

@@ -1,8 +1,8 @@
-//! One round of an executor: locks the keys that its runs name, runs them, locks the keys that they turn out to use, runs them again
-//! if a guess was wrong, and commits.
+//! One round at an executor: locks the declared keys of its runs, executes them, locks any other keys that they used, reruns them if a
+//! guessed value was wrong, and commits.
 //!
-//! Invariant: nothing leaves the executor before it holds the locks of all keys that the commands have used, and the claims on all
-//! runs that write. So there is no undo, and every failure before the commit is `not_applied`.
+//! Invariant: a round has no effects until it holds the locks of all keys that its commands used, and the claims on all runs that write. So
+//! nothing needs to be undone, and every failure before the commit is `not_applied`.
 
 mod claim;
 mod commit;
@@ -44,13 +44,13 @@ pub(super) struct Round {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Shard,
-    /// On a thread of their own, with guesses for keys that are not locked, at first.
+    /// On a dedicated thread, which guesses the values of unlocked keys.
     Thread,
-    /// On a thread that waits for the lock of each new key.
+    /// On a dedicated thread, which waits for the lock of each new key.
     WaitingThread,
 }
 
-/// What a round gives up when it begins again.
+/// The state that a round discards when it restarts.
 #[derive(Default)]
 struct Attempt {
     is_exclusive: bool,
@@ -58,9 +58,9 @@ struct Attempt {
     requests: BTreeMap<Key, Request>,
     /// The shards that may have locks or requests of this attempt.
     contacts: BTreeSet<Address>,
-    /// For each primary that has shown a record before it was durable, the batch with that record.
+    /// For each primary that returned a record before it was durable, the batch that contains it.
     unsynced: BTreeMap<Address, u64>,
-    /// The latest time at which a primary has looked at a value.
+    /// The latest time at which a primary read a value.
     now_ms: u64,
     value_bytes: usize,
     is_wounded: bool,
@@ -70,9 +70,9 @@ struct Attempt {
 enum Setback {
     /// It was wounded, has lost a primary, or has lost some of its jobs.
     Retry,
-    /// The values are too many to be read at once.
+    /// The values are too large to read at once.
     TooLarge,
-    /// A command would fail for a reason that should pass soon.
+    /// A command would fail for a transient reason.
     Unavailable,
 }
 
@@ -89,7 +89,7 @@ impl Round {
 
     pub(super) async fn run(mut self) {
         let node = self.node.clone();
-        // A round that waited for a thread while it held locks could wait for a thread that waits for it.
+        // Get the thread before any lock. Otherwise this round could deadlock with a thread that waits for one of its locks.
         let _thread =
             if self.place == Place::Shard { None } else { node.0.rounds.threads.acquire().await.ok() };
         while self.drop_overdue_jobs() {
@@ -113,7 +113,7 @@ impl Round {
         }
     }
 
-    /// Returns a result that depends only on locked values, and the time at which it holds.
+    /// Returns a result that depends only on locked values, and the time at which it is valid.
     async fn prepare(&mut self) -> Result<(Executed, u64), Setback> {
         self.attempt.is_exclusive = self.jobs.iter().any(|job| job.program.writes());
         self.ask_for_claims();
@@ -127,7 +127,7 @@ impl Round {
             let used = executed.looked_up.keys().chain(executed.changes.keys());
             let new: BTreeSet<Key> =
                 used.filter(|key| !self.attempt.locks.contains_key(*key)).cloned().collect();
-            // Locks come before the comparison. Otherwise a busy key would always have changed.
+            // Lock first, then compare. Otherwise a busy key would always have changed.
             self.lock(new.iter().map(|key| (key.clone(), Read::Value)).collect()).await?;
             let later_ms =
                 if new.is_empty() && executed.looked_up.is_empty() { now_ms } else { self.now_ms() };
@@ -148,7 +148,7 @@ impl Round {
         Err(Setback::Retry)
     }
 
-    /// Returns the keys that the jobs name, each with what the round must know of it.
+    /// Returns the keys that the jobs declare, each with how much of it the round must read.
     fn declared_keys(&self) -> Vec<(Key, Read)> {
         // A script may read any key that another command only overwrites.
         let has_scripts = self.jobs.iter().any(|job| job.program.may_use_any_key());
@@ -160,7 +160,7 @@ impl Round {
         keys.into_iter().map(|(key, read)| (key.clone(), read)).collect()
     }
 
-    /// Whether the commands would do the same on the values that are locked now. They ran at the beginning of `time`.
+    /// Whether the commands would have the same result on the values that are now locked. They ran at the start of `time`.
     fn is_current(&self, executed: &Executed, new: &BTreeSet<Key>, time: std::ops::Range<u64>) -> bool {
         let locks = &self.attempt.locks;
         let is_as_guessed = |key: &Key| {
@@ -174,15 +174,15 @@ impl Round {
                 (guessed, value) => guessed.is_none() && value.is_none(),
             })
         };
-        // Many keys expire during a slow script, and a new run would only meet others.
+        // Expiry is ignored on a thread: many keys expire during a slow script, and others would during a rerun.
         let expires = |at: u64| time.start < at && at <= time.end && self.place == Place::Shard;
         let values = locks.values().filter_map(|locked| locked.grant.as_ref().ok()?.value.as_ref());
         new.iter().all(is_as_guessed)
             && (time.is_empty() || !values.filter_map(|value| value.expires_ms()).any(expires))
     }
 
-    /// Whether a command has failed for lack of nodes, although all are in reach. A fetch may have failed, or the homes' disks have
-    /// stalled and a fallback, which takes no additions, has stood in.
+    /// Whether a command has failed for lack of nodes, although all are reachable. A fetch may have failed, or the homes' disks have
+    /// stalled and the primary is a fallback, which takes no additions.
     fn is_briefly_unavailable(&self, executed: &Executed) -> bool {
         let is_unavailable = |failure: &Failure| failure.reason == Reason::Unavailable;
         let has_failed = |outcome: &Outcome| match outcome {
@@ -199,7 +199,7 @@ impl Round {
             && node.live().members().iter().all(|&member| node.reaches(member))
     }
 
-    /// Gives the jobs that have not run in this round rounds of their own.
+    /// Moves the jobs that did not finish in this round into new rounds.
     fn set_aside(&mut self, executed: &mut Executed) {
         if executed.outcomes.iter().all(|outcome| matches!(outcome, Outcome::Finished(_))) {
             return;
@@ -216,7 +216,7 @@ impl Round {
         executed.outcomes.retain(|outcome| matches!(outcome, Outcome::Finished(_)));
     }
 
-    /// Moves the scripts that still find new keys to threads. Running a script again for each key would take quadratic time.
+    /// Moves the scripts that still discover new keys to threads. A rerun for each key would take quadratic time.
     fn move_searching_scripts(&mut self, executed: &Executed) {
         for (job, outcome) in std::mem::take(&mut self.jobs).into_iter().zip(&executed.outcomes) {
             match outcome {
@@ -240,7 +240,7 @@ impl Round {
         self.node.0.env.spawn("round", Box::pin(round.run()) as crate::env::Task);
     }
 
-    /// Goes on with fewer commands, since these read too much together.
+    /// Halves the round, because its commands read too much together.
     fn divide(&mut self) {
         if self.jobs.len() > 1 {
             let half = self.jobs.split_off(self.jobs.len() / 2);
@@ -260,7 +260,7 @@ impl Round {
         }
     }
 
-    /// Refuses the jobs whose time is over. Returns whether any are left.
+    /// Refuses the jobs that are past their deadline. Returns whether any are left.
     fn drop_overdue_jobs(&mut self) -> bool {
         let now = self.node.0.env.now();
         for job in self.jobs.extract_if(.., |job| now >= job.deadline) {
@@ -276,7 +276,7 @@ impl Round {
     fn begin_again(&mut self) {
         self.note_late_grants();
         self.release();
-        // Otherwise this round would go on making the next homes take over, and the other rounds the first ones.
+        // Otherwise this round would keep forcing takeovers by the next homes, while other rounds force them back to the first.
         self.avoided.clear();
         self.attempt = Attempt::default();
         self.owner.attempt += 1;
@@ -302,7 +302,7 @@ impl Round {
         self.node.0.rounds.mailboxes.borrow_mut().remove(&self.owner.round);
     }
 
-    /// Drops the mail for this attempt, and notes the shards that have granted it something.
+    /// Discards this attempt's messages, but records the shards that granted it locks.
     fn note_late_grants(&mut self) {
         self.mailbox.mail.borrow_mut().retain(|mail| {
             if let Mail::Message(from, Transact::Granted(_)) = mail {
@@ -316,14 +316,14 @@ impl Round {
         self.jobs.iter().map(|job| job.deadline).min().unwrap_or_default()
     }
 
-    /// The time at which commands run: none before a primary has looked at a value.
+    /// The time that commands see, which is never earlier than a primary's read of a value.
     fn now_ms(&self) -> u64 {
         self.node.reading_ms().max(self.attempt.now_ms)
     }
 }
 
-/// After so many runs with wrong guesses, a script waits for the lock of each new key.
+/// After this many executions with wrong guesses, a script waits for the lock of each new key.
 const GUESSING_RUNS_MAX: usize = 3;
-/// How long a round tries again while a command is briefly unavailable, and how long it pauses each time.
+/// How long a round retries while a command is briefly unavailable, and the pause between retries.
 const UNAVAILABLE_RETRY: Duration = Duration::from_secs(3);
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(50);

@@ -1,7 +1,7 @@
-//! GET and SET, which need no round while nobody has locked their key (`docs/commands.md#get-and-set`).
+//! GET and SET, which skip rounds unless their key is locked (`docs/commands.md#get-and-set`).
 //!
-//! A GET has the primary among its homes: otherwise it could see the first key of a transaction, and the next GET miss the second. A
-//! SET is coordinated by the primary: at another home it would be lost if a script read before it and stored after it.
+//! A GET includes the primary in its quorum. Otherwise one GET could see a transaction's first key changed, and the next its second key
+//! unchanged. A SET is coordinated by the primary. At another home, it could land between a script's read and its write, and be lost.
 
 use super::door::submit;
 use super::watch::unless_lost;
@@ -29,7 +29,7 @@ pub(crate) async fn get(
     let (key, r) = (get.key.clone(), get.r);
     let (settings, n) = (node.settings(key.bucket()), node.0.live.borrow().reads().n());
     let count = |level: Level| level.resolve(n).unwrap_or(n);
-    // A client whose quorums do not overlap has chosen speed.
+    // A client whose quorums do not overlap has chosen speed over consistency.
     let is_strict = count(r.unwrap_or(settings.r)) + count(settings.w) > n;
     let primary = node.first_in_reach(partition, &[]).filter(|_| is_strict);
     let is_open = primary.is_none_or(|primary| match primary == node.id() {
@@ -43,7 +43,7 @@ pub(crate) async fn get(
                 got.record.show(got.now_ms);
                 return Ok(get_reply(Current::from_record(&got.record, got.mode, got.now_ms)));
             }
-            // This node may have just started, and not have met enough homes yet. The primary reads for it.
+            // This node may have just started, and not have contacted enough homes yet. The primary reads for it.
             Err(Failure { reason: Reason::Unproven(_), .. }) if primary.is_some() => {}
             Err(failure) if failure.reason != Reason::Locked => return Err(failure),
             Err(_) => {}
@@ -68,7 +68,7 @@ pub(crate) async fn set(
     drop(counted);
     let outcome = match result {
         Ok(done) => return Ok(Some(Receipt::new(partition, &done))),
-        // The primary is locked, lost, or cannot store anything.
+        // The key is locked, or the primary is lost or cannot store anything.
         Err(failure) if failure.reason == Reason::Locked => failure.outcome,
         Err(failure) if failure.outcome == Outcome::NotApplied && failure.reason.retryable() => {
             failure.outcome
@@ -91,7 +91,7 @@ pub(crate) async fn set(
     result.map_err(|failure| Failure { outcome: failure.outcome.max(outcome), ..failure })
 }
 
-/// Coordinates a SET that another node has sent to this one as the primary.
+/// Coordinates a SET that another node has forwarded to this primary.
 pub(crate) async fn set_for_peer(node: &Node, partition: PartitionId, mut put: Put, came: Came) -> PeerReply {
     let _counted = node.under_way();
     let result = set_here(node, partition, &mut put, came, came.at + Duration::from_millis(REQUEST_MS)).await;
@@ -122,7 +122,7 @@ async fn forward(
     if node.may_have_waited(came) {
         return Err(Failure::not_applied(Reason::Frozen));
     }
-    // The primary must not begin the write after this node has given it up: it would hide what was written since.
+    // The primary must not start the write after this node has given up on it, or it would hide later writes.
     let begin_by = node.0.env.now() + Duration::from_millis(SILENCE_MS);
     let mut gather = node.0.routes.open(partition, begin_by);
     gather.ask(primary, PeerRequest::Set { put: Box::new(put.clone()) });
@@ -137,7 +137,7 @@ async fn forward(
     }
 }
 
-/// Returns the run of one command over one key.
+/// Builds a run with a single command on one key.
 fn run_of(key: &Key, name: &'static str, rest: impl IntoIterator<Item = Bytes>) -> Result<Run, Failure> {
     let database = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
     let database = database.ok_or_else(|| Failure::invalid("the bucket is no database of Redis clients"))?;

@@ -1,8 +1,8 @@
 //! Makes this node the primary of partitions, and hands them over to another one (`docs/commands.md#primaries`).
 //!
-//! After a ring change or a restart, nodes disagree for a moment about the first home. So a candidate serves only once every member in
-//! reach has accepted its term, and the last primary accepts it only once its locks have ended and its writes have reached W. A member
-//! that is not ready stays silent, and the candidate asks again.
+//! After a ring change or a restart, nodes briefly disagree about the first home. So a candidate serves only once every reachable member
+//! has accepted its term, and the previous primary accepts only once its locks are released and its writes have reached W. A member that is
+//! not ready does not reply, and the candidate asks again.
 
 use super::grant::wound;
 use super::{pass_on, send, send_by, split_by_shard};
@@ -16,16 +16,16 @@ use gramme_wire::transact::{Insist, Recover, Transact};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// What this node does with a request for locks in a partition.
+/// This node's role in a partition, which decides how it handles a lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     Primary,
     TakingOver,
-    /// The executor must ask this node; with `None` the next one, since this one cannot take writes.
+    /// Redirect the executor to the given node. `None` means that this node cannot take writes, so it must try the next one.
     Moved(Option<NodeId>),
 }
 
-/// Decides whether this node serves a partition, and starts a term if it should and does not.
+/// Decides whether this node serves a partition. Starts a term if it should be the primary and is not.
 pub(super) fn standing(
     node: &Node,
     partition: PartitionId,
@@ -50,7 +50,7 @@ pub(super) fn standing(
     if node.is_primary(partition) { Standing::Primary } else { Standing::TakingOver }
 }
 
-/// Returns another node that should be the primary: one that has started a term by a newer layout, or the first home in reach.
+/// Returns another node that should be the primary: one that has started a term under a newer layout, or the first reachable home.
 fn better_primary(node: &Node, partition: PartitionId) -> Option<NodeId> {
     let term = node.0.locks.office(partition).primacy.term();
     let is_ahead = term.layout > node.layout_number() && node.reaches(term.node);
@@ -60,13 +60,13 @@ fn better_primary(node: &Node, partition: PartitionId) -> Option<NodeId> {
 
 fn may_start_term(node: &Node, partition: PartitionId) -> bool {
     let (now, office) = (node.0.env.now(), node.0.locks.office(partition));
-    // A node to which this one has just given way gets the time to serve those who wait for it.
+    // After yielding to another node, give it time to serve its waiting requests.
     let has_just_yielded =
         office.primacy.term().node != node.id() && office.changed_at.is_some_and(|at| now.since(at) < TURN);
     !office.primacy.is_candidate() && !has_just_yielded
 }
 
-/// Starts a term for this partition, and for all others of the shard whose first home in reach is this node. One message serves all.
+/// Starts a term for this partition, and for the shard's other partitions whose first reachable home is this node. One message covers all.
 fn start_terms(node: &Node, wanted: PartitionId, is_fit: bool) {
     let is_due = |&other: &PartitionId| {
         is_fit
@@ -86,7 +86,7 @@ fn start_terms(node: &Node, wanted: PartitionId, is_fit: bool) {
     serve_accepted(node);
 }
 
-/// Asks the members again that have not accepted this node's terms.
+/// Resends this node's terms to the members that have not accepted them.
 pub(super) fn repeat(node: &Node) {
     serve_accepted(node);
     let partitions = node.0.rounds.candidacies.borrow().clone();
@@ -114,7 +114,7 @@ fn ask_members(node: &Node, partitions: &BTreeSet<PartitionId>) {
                 node.probe(member);
             }
         } else if !waits_for_lost {
-            // It runs a release without rounds, and so is no primary.
+            // The member runs a release without rounds, so it cannot be a primary.
             terms.into_iter().for_each(|(partition, term)| {
                 locks.office(partition).primacy.accepted_by(member, term, None)
             });
@@ -122,7 +122,7 @@ fn ask_members(node: &Node, partitions: &BTreeSet<PartitionId>) {
     }
 }
 
-/// Begins to serve the partitions whose terms all members in reach have accepted.
+/// Starts serving the partitions whose terms all reachable members have accepted.
 fn serve_accepted(node: &Node) {
     let mut candidacies = node.0.rounds.candidacies.borrow_mut();
     if candidacies.is_empty() {
@@ -143,14 +143,14 @@ fn serve_accepted(node: &Node) {
     }
 }
 
-/// Waits until this node has taken over some partitions, or for so long.
+/// Waits until this node has taken over some partitions, or until the timeout.
 pub(super) async fn await_news(node: &Node, longest: Duration) {
     let (env, mut looks) = (&node.0.env, 0..);
-    // The second look comes with a notification, or with the timer.
+    // The second poll is caused by a notification or by the timer.
     node.until(env.now() + longest, &node.0.locks.took_over, || looks.next().filter(|&nth| nth > 0)).await;
 }
 
-/// Answers another node that has started terms.
+/// Handles `Recover` from a node that has started terms.
 pub(super) fn answer(node: &Node, from: Address, mut recover: Recover) {
     recover.terms.retain(|(partition, _)| usize::from(partition.0) < node.live().partitions());
     for (shard, terms) in split_by_shard(node, &mut recover.terms, |(partition, _)| *partition) {
@@ -186,7 +186,7 @@ pub(super) fn answer(node: &Node, from: Address, mut recover: Recover) {
     }
 }
 
-/// Whether this node has lost a member that a candidate goes on without. Otherwise the candidate may only be about to connect to it.
+/// Whether this node too has lost a member that a candidate reports as lost. If not, the candidate may just not have connected to it yet.
 fn has_lost(node: &Node, member: NodeId) -> bool {
     node.probe(member);
     let reach = node.0.reach.borrow();
@@ -196,7 +196,7 @@ fn has_lost(node: &Node, member: NodeId) -> bool {
     }
 }
 
-/// Takes a member's answer.
+/// Handles a member's reply to `Recover`.
 pub(super) fn answered(
     node: &Node,
     from: NodeId,
@@ -209,7 +209,7 @@ pub(super) fn answered(
     {
         let mut office = node.0.locks.office(partition);
         if term > office.primacy.term() {
-            // Those who wait for the partition start a higher term at once.
+            // Requests that wait for the partition may start a higher term immediately.
             office.primacy.follow(term);
             office.changed_at = None;
         } else {
@@ -220,7 +220,7 @@ pub(super) fn answered(
     node.0.locks.took_over.notify();
 }
 
-/// Stops serving when a member comes into reach, since it may have been a primary too. Tells it of the terms that began without it.
+/// Resigns when a member becomes reachable, since it may have been a primary too. Notifies it of the terms that started without it.
 pub(super) fn resign_before(node: &Node, member: NodeId) {
     let served = node.0.locks.resign().into_iter();
     let terms: Vec<(PartitionId, Term)> =
@@ -232,5 +232,5 @@ pub(super) fn resign_before(node: &Node, member: NodeId) {
 }
 
 const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
-/// For so long after a node has given way, it starts no term of its own. This is longer than a candidate waits before it asks again.
+/// How long a node that has yielded waits before it starts a term. This is longer than a candidate's resend interval.
 const TURN: Duration = Duration::from_millis(25);

@@ -1,5 +1,5 @@
-//! Watches the timeouts of runs, rounds and locks, and acts when a peer is lost or returns. One task does this for all of them, and
-//! sleeps while there are none.
+//! Enforces the timeouts of runs, rounds and locks, and reacts when a peer is lost or returns. One task per shard does all this, and sleeps
+//! while there is nothing to watch.
 
 use super::{kept, send, takeover};
 use crate::coordinate::within;
@@ -22,7 +22,7 @@ pub(crate) async fn tick_forever(node: Node) {
         let before = env.now();
         env.sleep_until(before + TICK).await;
         let now = env.now();
-        // If this shard itself was held up, the answers may be waiting in its sockets.
+        // Count at most two ticks: if this shard itself stalled, the replies may be waiting in its sockets.
         let silent = node.0.reach.borrow_mut().count(now.since(before).min(2 * TICK), now);
         silent.into_iter().for_each(|peer| give_up(&node, peer));
         if ticks.is_multiple_of(TICKS_PER_PING) {
@@ -64,7 +64,7 @@ fn watch_runs(node: &Node, now: Mono) {
     }
 }
 
-/// Ends the locks whose time is over, and asks about those that have been held for long.
+/// Releases expired locks, and asks executors about locks that they have held for a long time.
 fn watch_locks(node: &Node, now: Mono) {
     let (mut ended, mut old) = (Vec::new(), Vec::<Owner>::new());
     for (owner, tenure) in node.0.locks.tenures.borrow_mut().iter_mut().filter(|(_, tenure)| !tenure.is_local)
@@ -90,7 +90,8 @@ fn tell_rounds(node: &Node, mail: impl Fn() -> Mail) {
     node.0.rounds.mailboxes.borrow().values().for_each(|mailbox| mailbox.push(mail()));
 }
 
-/// Gives up the connected peers that the detector takes for down, so that the first command after a quiet time need not wait for them.
+/// Marks connected peers as lost if the detector considers them down, so that the first command after an idle period need not wait for
+/// them.
 pub(crate) fn give_up_the_quiet(node: &Node) {
     let is_busy = node.0.reach.borrow().is_busy(node.0.env.now());
     let is_quiet = |&peer: &NodeId| !is_busy && node.reaches(peer) && node.health(peer) == Health::Down;
@@ -121,7 +122,7 @@ fn lost(node: &Node, peer: NodeId) {
     kept::finish(node, peer);
 }
 
-/// Called when a peer's process is known to have ended.
+/// Called when a peer's process is known to have exited.
 pub(crate) fn stopped(node: &Node, peer: NodeId) {
     let is_connected = node.0.detector.borrow().is_connected(peer);
     if !is_connected && node.0.reach.borrow_mut().stopped(peer, node.0.env.now()) {
@@ -135,7 +136,7 @@ pub(crate) fn connected(node: &Node, peer: NodeId) {
     takeover::resign_before(node, peer);
 }
 
-/// Called for each reply of a peer.
+/// Called for every reply from a peer.
 pub(crate) fn replied(node: &Node, peer: NodeId) {
     let has_returned = node.0.reach.borrow_mut().replied(peer);
     if has_returned {
@@ -143,7 +144,7 @@ pub(crate) fn replied(node: &Node, peer: NodeId) {
     }
 }
 
-/// Gives the rounds that hold locks here the time to commit, before this node stops.
+/// Gives the rounds that hold locks here time to commit before this node stops.
 pub(crate) async fn finish_locks(node: &Node) {
     let (env, end) = (&node.0.env, node.0.env.now() + Duration::from_millis(REQUEST_MS));
     while !node.0.locks.tenures.borrow().is_empty() && env.now() < end {
@@ -151,7 +152,7 @@ pub(crate) async fn finish_locks(node: &Node) {
     }
 }
 
-/// Waits for work that depends on a peer. Returns `None` if the peer is lost first, or the deadline comes.
+/// Waits for work that depends on a peer. Returns `None` if the peer is lost or the deadline passes first.
 pub(super) async fn unless_lost<T>(
     node: &Node,
     peer: NodeId,
@@ -171,12 +172,12 @@ pub(super) async fn unless_lost<T>(
 }
 
 pub(super) const TICK: Duration = Duration::from_millis(10);
-/// A shard that has waited so long for a peer finds out whether it still answers.
+/// A shard that has waited this long for a peer starts to ping it.
 pub(super) const PROBE_AFTER: Duration = Duration::from_millis(20);
 /// A ping may be lost, so it is repeated.
 const TICKS_PER_PING: u64 = 5;
-/// A door sends a run again that nobody has claimed or answered for so long.
+/// A door resends a run that has had no claim or reply for this long.
 const RESEND_AFTER: Duration = Duration::from_millis(REQUEST_MS);
 const INQUIRE_AFTER: Duration = Duration::from_millis(250);
-/// How long the locks of a lost executor stay, so that the nodes which keep its commits can finish them.
+/// How long a lost executor's locks stay, so that the nodes that keep its commits can complete them.
 const ORPHANED: Duration = REDIAL;

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::rc::Rc;
 
-/// Background flows that have got their slice, in order.
+/// The kinds of background work that have been granted a slice, in order.
 type Given = Rc<RefCell<Vec<Work>>>;
 
 fn wants(story: &Story, given: &Given, work: Work, bytes: u64) {

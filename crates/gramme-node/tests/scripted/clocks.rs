@@ -1,4 +1,4 @@
-//! Clocks that are wrong, that are corrected slowly, and that stood still.
+//! Tests system clocks that are wrong, slewed or paused.
 
 use crate::world::*;
 use gramme_core::Outcome;
@@ -7,7 +7,7 @@ use gramme_wire::{Body, PeerRequest, Reason};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// One node a day ahead stamped its writes over newer ones of the others.
+/// Regression test: a node whose clock was a day ahead stamped its writes so that they hid newer ones from other nodes.
 #[test]
 fn a_node_whose_clock_is_a_day_ahead_stamps_by_what_the_others_say_also_once_it_is_set_right() {
     let story = Story::at_home();
@@ -26,7 +26,7 @@ fn a_node_whose_clock_is_a_day_ahead_stamps_by_what_the_others_say_also_once_it_
     }
 }
 
-/// A virtual machine that was paused finds no gap on its own clocks; it took old writes over newer ones.
+/// Regression test: a paused virtual machine sees no gap in its own clocks, and let old writes replace newer ones.
 #[test]
 fn a_node_that_hears_from_a_peer_that_its_clocks_stood_still_refuses_what_waited() {
     let story = Story::at_home();
@@ -40,7 +40,7 @@ fn a_node_that_hears_from_a_peer_that_its_clocks_stood_still_refuses_what_waited
     assert!(story.asks(write(put("price", "130", 2))).is_open(), "it goes on to the other homes");
 }
 
-/// A time service corrects a clock by a twelfth of its speed; the node refused its peers' reads for an hour.
+/// Regression test: when a time service slewed the clock by a twelfth, the node refused its peers' reads for an hour.
 #[test]
 fn a_clock_that_is_corrected_slowly_makes_no_request_late() {
     let story = Story::at_home();

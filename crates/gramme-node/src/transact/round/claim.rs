@@ -1,4 +1,4 @@
-//! Gets the doors' claims on the runs that write. A claim travels beside the locks, so it costs no time.
+//! Obtains the doors' claims on the runs that write. Claims are requested in parallel with the locks, so they add no latency.
 
 use super::{Round, Setback};
 use crate::shard::state::{ClaimState, Job};
@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Round {
-    /// Asks for the claims that the round needs whatever its keys hold. A blocking command is claimed only if it takes something.
+    /// Requests the claims that are needed regardless of the keys' values. A blocking command needs one only if it pops something.
     pub(super) fn ask_for_claims(&mut self) {
         self.claim(|job| {
             job.claim == ClaimState::None && job.program.writes() && !job.program.run().is_blocking
         });
     }
 
-    /// Makes sure that the doors still want these results, and guard what blocking commands take. Returns `false` if a job has left
-    /// the round, so that the others must run again.
+    /// Checks that the doors still want these results, and that they guard the elements that blocking commands pop. Returns `false` if a
+    /// job has left the round, in which case the others must rerun.
     pub(super) async fn confirm_claims(&mut self, executed: &Executed) -> Result<bool, Setback> {
-        // If this node has stood still, a door may have given up since its claim.
+        // If this node was frozen, a door may have given up since it granted its claim.
         self.node.beat();
         let valid = ClaimState::Granted(self.node.0.locks.thaws.get());
         for (job, outcome) in self.jobs.iter_mut().zip(&executed.outcomes) {
@@ -62,7 +62,7 @@ impl Round {
         }
     }
 
-    /// Waits for the answers of the doors. Goes on without the jobs whose claims are denied, or whose doors are silent.
+    /// Waits for the doors' replies. Drops the jobs whose claims are denied, or whose doors are silent.
     pub(super) async fn await_claims(&mut self) -> Result<(), Setback> {
         self.take_waiting_mail().await?;
         loop {
@@ -86,7 +86,7 @@ impl Round {
     }
 }
 
-/// Has jobs that move to another round ask again. The answers to their requests go to the round that they leave.
+/// Makes jobs that move to another round request their claims again, because pending replies go to the old round.
 pub(super) fn forget_requests(jobs: &mut [Job]) {
     jobs.iter_mut()
         .filter(|job| matches!(job.claim, ClaimState::Asked(_)))

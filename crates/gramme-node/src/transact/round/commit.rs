@@ -1,4 +1,4 @@
-//! Commits a round: sends its changes to their primaries, sends them on if a primary is lost, and answers the doors.
+//! Commits a round: sends its changes to their primaries, resends them if a primary is lost, and replies to the doors.
 
 use super::Round;
 use crate::env::Mono;
@@ -21,9 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// A commit under way.
+/// A commit in progress.
 struct Progress {
-    /// All its messages are this one with other changes.
+    /// The template for its messages, without changes.
     blank: Commit,
     open: BTreeMap<Key, Sent>,
     /// The primaries whose batches are not durable yet.
@@ -40,13 +40,13 @@ struct Progress {
 /// The stored changes, by key.
 type Receipts = Vec<(Key, Receipt)>;
 
-/// A change whose primary has not answered.
+/// A change whose primary has not replied yet.
 struct Sent {
     change: Arc<Change>,
     to: NodeId,
     at: Mono,
     attempts: u32,
-    /// Whether no node that was asked before can have stored it.
+    /// Whether it is certain that no earlier attempt stored it.
     is_fresh: bool,
     /// When its primary was lost.
     lost_at: Option<Mono>,
@@ -90,7 +90,7 @@ impl Round {
         self.end();
     }
 
-    /// Makes a put of each change. Also returns how many milliseconds nodes may be busy with them.
+    /// Turns each change into a put. Also returns how many milliseconds of work they may cause a node.
     fn changes(&self, executed: &mut Executed) -> (Vec<Arc<Change>>, u64) {
         let (env, mut work_ms, mut kept_bytes) = (&self.node.0.env, 0, 0);
         let w = self.jobs.first().and_then(|job| job.program.run().w);
@@ -122,13 +122,13 @@ impl Round {
         (shared.collect(), work_ms)
     }
 
-    /// Returns what ends when the round before this one has published, and what this one must drop when it has.
+    /// Returns a receiver that resolves once the previous round has published, and a sender that this round drops once it has.
     fn line_up_to_publish(&self) -> (Option<oneshot::Receiver<()>>, oneshot::Sender<()>) {
         let (done, next) = oneshot::channel();
         (self.node.0.rounds.last_publisher.replace(Some(next)), done)
     }
 
-    /// Waits until W nodes have each change, and the primaries' disks have all that the replies show.
+    /// Waits until W nodes have each change, and the primaries have synced everything that the replies show.
     async fn store(
         &mut self,
         changes: Vec<Arc<Change>>,
@@ -204,7 +204,7 @@ impl Round {
         }
         let (own, remote): (Vec<_>, Vec<_>) = messages.into_iter().partition(|(to, _)| to.node == node.id());
         for (nth, (to, changes)) in remote.iter().chain(&own).enumerate() {
-            // If this node dies now, another one has all changes, or none is stored.
+            // Let the remote messages go out first. If this node then dies, either another node has all changes, or none is stored.
             if nth == remote.len() && !keepers.is_empty() {
                 node.0.env.yield_now().await;
             }
@@ -225,7 +225,7 @@ impl Round {
         }
     }
 
-    /// Returns the shards of other nodes that keep the changes of transactions: each that stores one of them.
+    /// Returns the remote shards that keep a copy of the transactions' changes: every shard that stores one of them.
     fn keepers(&self, changes: &[Arc<Change>]) -> BTreeSet<Address> {
         let (node, mut keepers) = (&self.node, BTreeSet::new());
         for change in changes.iter().filter(|change| change.is_kept) {
@@ -275,7 +275,8 @@ impl Round {
         }
     }
 
-    /// Stops waiting for the disks of some primaries. The replies may show what such a primary loses, unless the round has replaced it.
+    /// Stops waiting for some primaries to sync. That fails the round if it only read a key there, because the replies may show a value
+    /// that the primary loses.
     fn give_up_batches(&self, progress: &mut Progress, is_given_up: impl Fn(NodeId) -> bool) {
         for primary in
             progress.unsynced.extract_if(.., |primary| is_given_up(primary.node)).collect::<Vec<_>>()
@@ -296,7 +297,7 @@ impl Round {
             if now.since(sent.at) >= PROBE_AFTER {
                 node.probe(sent.to);
             }
-            // Whether an addition may be sent again depends on whether the primary's process has ended.
+            // An addition may be resent only if the primary's process has exited, so wait to find out.
             let may_stop = !self.may_repeat(sent) && sent.change.is_kept;
             if sent.lost_at.map_or(now.since(sent.at) >= timeout, |at| !may_stop || now.since(at) >= REDIAL) {
                 unanswered.push(key.clone());
@@ -312,19 +313,19 @@ impl Round {
         self.give_up_batches(progress, |primary| is_overdue || !node.reaches(primary));
     }
 
-    /// Whether a change that a primary may have stored can go to another one. An addition would count twice if the first primary still
-    /// has it. So it goes only to keep a transaction whole, and only if that primary's process has ended.
+    /// Whether a change that one primary may have stored can be resent to another. An addition would count twice if the first primary still
+    /// has it. So it is resent only to complete a transaction, and only if that primary's process has exited.
     fn may_repeat(&self, sent: &Sent) -> bool {
         sent.change.put.op.is_repeatable()
             || sent.change.is_kept && self.node.0.reach.borrow().has_stopped(sent.to)
     }
 
-    /// Sends a change that has failed to the next primary, if the last one is at fault. Otherwise the round has failed.
+    /// Resends a failed change to the next primary, if the last one was at fault. Otherwise fails the round.
     fn failed(&mut self, progress: &mut Progress, key: &Key, mut failure: Box<Failure>) {
         let Some(mut sent) = progress.open.remove(key) else { return };
         let is_refused = failure.outcome == Outcome::NotApplied;
         let is_at_fault = match failure.reason {
-            // The other homes have the write, so the primary's own disk has not answered.
+            // The other homes have the write, so it is the primary's own disk that has timed out.
             Reason::Unavailable => failure.needed > 0 && failure.acks.total() >= failure.needed,
             ref reason => reason.retryable(),
         };
@@ -375,7 +376,7 @@ impl Round {
     }
 }
 
-/// Divides the changes into parts that fit the queues between nodes. There is at least one.
+/// Splits the changes into parts that fit the send queues between nodes. Returns at least one part.
 fn parts_of(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
     let (mut parts, mut start, mut bytes) = (Vec::new(), 0, 0);
     for (at, change) in changes.iter().enumerate() {
@@ -389,7 +390,7 @@ fn parts_of(changes: &[Arc<Change>]) -> Vec<&[Arc<Change>]> {
     parts
 }
 
-/// Returns what the door of a job learns.
+/// Builds the result to send to a job's door.
 fn reply_of(
     job: &Job,
     finished: Finished,
@@ -423,7 +424,7 @@ fn reply_of(
     Ok(ran)
 }
 
-/// Returns the receipts of the keys that a job may have written. Those of a round that it has shared are in order of key.
+/// Returns the receipts for the keys that a job may have written. If `is_shared`, `all` must be sorted by key.
 fn receipts_of(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
     let mut receipts = Vec::new();
     if is_shared && !job.program.may_use_any_key() {
@@ -436,9 +437,9 @@ fn receipts_of(job: &Job, all: &Receipts, is_shared: bool) -> Vec<Receipt> {
     receipts
 }
 
-/// How many primaries a change goes to at most.
+/// The maximum number of primaries to try for one change.
 const ATTEMPTS_MAX: u32 = 3;
-/// The time for a primary's answer, after its own timeout.
+/// The time allowed for a primary's reply to arrive, beyond its own timeout.
 const ANSWER: Duration = Duration::from_millis(REQUEST_MS / 4);
 /// How fast a slow node encodes and decodes a reply.
 const REPLY_BYTES_PER_MS: u64 = 8 << 10;

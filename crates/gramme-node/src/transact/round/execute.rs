@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Round {
-    /// `runs` counts this run and the earlier ones of the attempt.
+    /// `executions` counts the executions in this attempt, including this one.
     pub(super) async fn execute(&mut self, now_ms: u64, runs: usize) -> Result<Executed, Setback> {
         let conditions = self.conditions(now_ms);
         if self.place != Place::Shard {
@@ -60,7 +60,7 @@ impl Round {
     }
 }
 
-/// Guesses what a key holds at a time: what this shard has in memory, or else nothing.
+/// Guesses a key's value at a given time from this shard's cache. An uncached key is assumed to be missing.
 struct Guesses<'n>(&'n Node, u64);
 
 impl Outside for Guesses<'_> {

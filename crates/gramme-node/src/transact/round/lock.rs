@@ -1,4 +1,4 @@
-//! Asks primaries for locks, and takes their answers.
+//! Requests a round's locks from the primaries, and handles their replies.
 
 use super::{Place, Round, Setback};
 use crate::env::Mono;
@@ -19,15 +19,15 @@ use gramme_wire::{Failure, Reason};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A lock that has been asked for.
+/// A pending lock request.
 pub(super) struct Request {
     partition: PartitionId,
     read: Read,
     node: NodeId,
     insist: Insist,
-    /// When the request was sent, or the primary last said that it waits; `None` if it has yet to be sent.
+    /// When the request was sent, or the primary last reported it as waiting; `None` if it has yet to be sent.
     heard_at: Option<Mono>,
-    /// How often it has been sent on to another node.
+    /// How many times it has been redirected to another node.
     moves: u32,
 }
 
@@ -61,14 +61,14 @@ impl Round {
         }
     }
 
-    /// Takes mail before the commit.
+    /// Handles a message that arrives before the commit.
     pub(super) async fn take(&mut self, mail: Mail) -> Result<(), Setback> {
         match mail {
             Mail::Message(from, Transact::Granted(granted)) => return self.take_grants(from, granted).await,
             Mail::Message(from, Transact::Moved { keys, to, .. }) => self.moved(from.node, &keys, to),
             Mail::Message(from, Transact::Blocked { keys, .. }) => return self.blocked(from, &keys),
             Mail::Message(_, Transact::Claimed { tickets, .. }) => self.take_claims(&tickets),
-            // A wound is a request. A round that needs no further lock goes on.
+            // A wound is only a request: a round that needs no further lock continues.
             Mail::Message(_, Transact::Wound { .. }) if self.attempt.requests.is_empty() => {
                 self.attempt.is_wounded = true
             }
@@ -95,13 +95,13 @@ impl Round {
         if !self.avoided.contains(&first) {
             return (first, Insist::No);
         }
-        // If so many nodes are unfit, the others are likely to be too. The first home then serves what needs no room.
+        // If this many nodes are unfit, the rest probably are too. The first home then serves the commands that need no more space.
         let next =
             self.node.first_in_reach(partition, &self.avoided).filter(|_| self.avoided.len() < AVOIDED_MAX);
         next.map_or((first, Insist::Always), |next| (next, Insist::IfFit))
     }
 
-    /// Sends those of the unsent requests that `is_due` chooses, with one message for each shard.
+    /// Sends the unsent requests that `is_due` selects, in one message per shard.
     fn send_requests(&mut self, is_due: impl Fn(&Request) -> bool) {
         let (node, now, deadline) = (self.node.clone(), self.node.0.env.now(), self.deadline());
         let mut messages: BTreeMap<(Address, Insist), (PartitionId, Vec<Wanted>)> = BTreeMap::new();
@@ -165,7 +165,7 @@ impl Round {
             self.avoid(from);
         }
         keys.iter().for_each(|key| self.redirect(key, from, to));
-        // While the ring changes, two nodes may name each other for a moment.
+        // During a ring change, two nodes may briefly redirect to each other.
         self.send_requests(|request| request.moves <= QUICK_MOVES_MAX);
     }
 
@@ -174,7 +174,7 @@ impl Round {
             return;
         };
         let now = self.node.0.env.now();
-        // A node that has just started may be about to connect to the primary. It asks again at each tick until then.
+        // A node that has just started may not be connected to the primary yet. Until it is, it retries at every tick.
         let awaits_connection =
             to.is_some_and(|to| !self.node.reaches(to) && !self.node.0.reach.borrow().has_settled(to, now));
         let moves = if awaits_connection { QUICK_MOVES_MAX + 1 } else { request.moves + 1 };
@@ -193,7 +193,7 @@ impl Round {
         }
     }
 
-    /// Probes the primaries that have not answered, and repeats requests that may have been lost.
+    /// Probes the primaries that have not replied, and resends requests that may have been lost.
     fn watch_requests(&mut self) {
         let now = self.node.0.env.now();
         let repeats = !self.node.0.reach.borrow().is_busy(now);
@@ -207,7 +207,7 @@ impl Round {
         self.send_requests(|_| true);
     }
 
-    /// Lets the commands that need none of these busy keys go on without the others.
+    /// Splits off the jobs that need none of these blocked keys, so that they can continue.
     fn blocked(&mut self, from: Address, keys: &[Key]) -> Result<(), Setback> {
         let now = self.node.0.env.now();
         self.attempt.contacts.insert(from);
@@ -266,7 +266,7 @@ impl Round {
         }
     }
 
-    /// Gets the elements of a large collection that has come as a summary: from memory and the changes, or else from the primary.
+    /// Fills in the elements of a large collection that arrived as a summary: from the cache and the delta, or else from the primary.
     async fn complete(
         &self,
         primary: NodeId,
@@ -290,14 +290,14 @@ impl Round {
     }
 }
 
-/// Returns how many bytes the strings that a round reads may have together.
+/// Returns the limit on the total size of the strings that a round reads.
 pub(super) fn value_bytes_max(run: &Run) -> usize {
     RESP_COMMAND_BYTES_MAX.min(run.buffer_bytes_max as usize)
 }
 
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
-/// How often a request follows a `Moved` at once. After that it waits for a tick each time.
+/// How many redirects a request follows immediately. Each further one waits for a tick.
 const QUICK_MOVES_MAX: u32 = 3;
-/// After so many moves the executor insists.
+/// After this many redirects, the executor insists that the node take over.
 const MOVES_MAX: u32 = 16;
 const AVOIDED_MAX: usize = 8;

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
-/// What the thread says to its shard.
+/// A message from the thread to its shard.
 enum Call {
     Lock(Key, oneshot::Sender<Result<Grant, Box<Failure>>>),
     Subscribers(Subject, Bytes, oneshot::Sender<u64>),
@@ -37,7 +37,7 @@ impl Round {
             let (programs, mut outside) =
                 (programs.iter().collect::<Vec<_>>(), Shard { calls: shard.clone(), waits });
             let executed = execute(&programs, &locks, &conditions, &mut outside, async || ()).now_or_never();
-            // Sending fails if the round has begun again.
+            // Sending fails if the round has restarted.
             _ = shard.send(Call::Done(Box::new(executed.expect("nothing here yields"))));
         }));
         loop {
@@ -52,7 +52,7 @@ impl Round {
                     }
                     _ = answer.send(self.attempt.locks[&key].grant.clone());
                 }
-                // The system has no thread to spare.
+                // The operating system could not start a thread.
                 None => {
                     self.jobs.drain(..).for_each(|job| queue::refuse(&self.node, job, Reason::Overloaded));
                     return Err(Setback::Retry);
@@ -78,15 +78,15 @@ impl Round {
     }
 }
 
-/// The shard, as its thread sees it.
+/// The thread's handle to its shard.
 struct Shard {
     calls: UnboundedSender<Call>,
-    /// Whether a command waits for the lock of a new key. Otherwise it guesses that the key is empty.
+    /// Whether a command waits for the lock of a new key. Otherwise it assumes that the key is missing.
     waits: bool,
 }
 
 impl Shard {
-    /// Returns `None` if the round has begun again.
+    /// Returns `None` if the round has restarted.
     fn call<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.calls.send(call(answer)).ok()?;
@@ -108,5 +108,5 @@ impl Outside for Shard {
     }
 }
 
-/// The time that passes between two calls of a thread while the shard waits for it.
+/// The simulated time between two calls from a thread.
 const SIMULATED_STEP: Duration = Duration::from_millis(5);
