@@ -1,5 +1,5 @@
-//! Reports on the machine of a node: its clock, its disk, its limits, and the doors that other machines can reach
-//! without a token or TLS. The node reports these itself, because an administrator seldom sits at the machine.
+//! Reports on a node's machine: its clock, disk and limits, and the doors that other machines can reach without a token or TLS. The node
+//! reports these itself, because an administrator is rarely logged in to the machine.
 
 use crate::config::settings::Settings;
 use crate::config::tls::{Term, Tls};
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The settings that this report needs, and the results of their check.
+/// The settings that this report needs, and the warnings from validating them.
 pub(crate) struct HostReport {
     data_dir: PathBuf,
     reserve_bytes: u64,
@@ -20,16 +20,15 @@ pub(crate) struct HostReport {
 }
 
 impl HostReport {
-    /// Keeps the settings that the report needs, the warnings that their check gave, and the certificate, if the node
-    /// has one.
+    /// `warnings` come from validating the settings. `tls` is the node's certificate, if it has one.
     pub(crate) fn new(settings: &Settings, warnings: Vec<String>, tls: Option<Tls>) -> HostReport {
         let reserve_bytes = u64::from(settings.reserve_mb) << 20;
         let data_dir = settings.data_dir.clone();
         HostReport { data_dir, reserve_bytes, open_doors: warnings, tls }
     }
 
-    /// Returns the `machine` part of the status. A figure that the system does not give is null. The clock is read
-    /// last, so that a client that compares it with its own errs by as little as possible.
+    /// Returns the `machine` part of the status. Values that the system does not provide are null. The clock is read last, to minimize the
+    /// error when a client compares it with its own.
     pub(crate) async fn json(&self) -> Value {
         let disk = self.disk().await;
         let files_max = getrlimit(Resource::Nofile).current;
@@ -44,13 +43,12 @@ impl HostReport {
         })
     }
 
-    /// Returns how long the TLS certificates in use are valid: first that of the node, then the one for clients alone.
+    /// Returns the validity periods of the TLS certificates in use: the node's, and then the client-facing one.
     pub(crate) fn certificates(&self) -> Vec<Term> {
         self.tls.as_ref().map(Tls::terms).unwrap_or_default()
     }
 
-    /// Asks for the free space on another thread and with a time limit, since a call to a file system that hangs does
-    /// not return.
+    /// Reads the free space on another thread and with a timeout, because a call to a hung file system never returns.
     pub(crate) async fn disk(&self) -> Option<Disk> {
         let path = self.data_dir.clone();
         let asked = tokio::task::spawn_blocking(move || rustix::fs::statvfs(path));
@@ -73,8 +71,8 @@ pub(crate) struct Disk {
     pub(crate) reserve_bytes: u64,
 }
 
-/// Counts how the copies of a layout are spread over zones: the partitions that lose all copies if one zone fails, and
-/// for each zone the partitions that lose a majority of them.
+/// Summarizes how a layout spreads replicas over zones: how many partitions have all their replicas in one zone, and for each zone, how
+/// many have a majority there.
 pub(crate) fn spread_json(layout: &Layout) -> Value {
     let zones: BTreeMap<NodeId, &str> =
         layout.members().iter().map(|member| (member.id, &*member.zone)).collect();

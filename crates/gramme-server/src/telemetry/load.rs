@@ -1,9 +1,7 @@
-//! Counts how many reads and writes of each partition this node's clients have requested, and derives how even the load
-//! is on the members.
+//! Counts the reads and writes of this node's clients per partition, and derives how evenly the members are loaded.
 //!
-//! Invariant: only one node of a cluster counts a request, the node that the client has asked. On that node, the shard
-//! that owns the partition counts the request. So the counts of several nodes can be added up. There are two counters
-//! for each partition and shard, however high the load: the node remembers no key.
+//! Invariant: a request is counted exactly once, on the node that the client contacted, by the shard that owns the partition. So the counts
+//! of several nodes can be summed. Memory use is two counters per partition regardless of the load, since no keys are recorded.
 
 use gramme_core::{Layout, PartitionId};
 use gramme_node::request::{Call, Request};
@@ -25,16 +23,15 @@ impl Requests {
     }
 }
 
-/// The counts since the start, and the counts at two earlier moments.
+/// Request counts since startup, and two earlier snapshots of them.
 pub(crate) struct Load {
     partitions: usize,
-    /// The counts by shard and then by partition, reads beside writes. Each shard has its own, so that no two threads
-    /// write to one cache line.
+    /// `[reads, writes]`, indexed by shard and then by partition. Each shard has its own slice, to avoid false sharing.
     counts: Box<[Box<[[AtomicU64; 2]]>]>,
     earlier: Mutex<Earlier>,
 }
 
-/// The counts at two earlier moments, the older first.
+/// Two snapshots of the counts, the older first.
 struct Earlier {
     moments: [(Instant, Vec<Requests>); 2],
 }
@@ -75,8 +72,8 @@ impl Load {
         (0..self.partitions).map(asked).collect()
     }
 
-    /// Returns the reads and writes of each partition in the last one to two windows (less shortly after the start),
-    /// and the length of that time.
+    /// Returns the length of the measured period, and each partition's reads and writes in it. The period is one to two windows, or less
+    /// just after startup.
     pub(crate) fn recent(&self, now: Instant) -> (Duration, Vec<Requests>) {
         let mut earlier = self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
         let so_far = self.so_far();
@@ -93,8 +90,8 @@ impl Load {
     }
 }
 
-/// Returns the share of nodes whose load is not within 15 % of their fair part: the measure of the paper, 6.2. Each
-/// node is given by its load and its weight. Returns zero if there was no load.
+/// Returns the imbalance ratio from section 6.2 of the paper: the fraction of nodes whose load is more than 15 % off their fair share.
+/// Takes each node's load and weight. Returns zero if there was no load.
 pub fn imbalance(loads: &[(f64, f64)]) -> f64 {
     let total: f64 = loads.iter().map(|(load, _)| load).sum();
     let weights: f64 = loads.iter().map(|(_, weight)| weight).sum();
@@ -123,7 +120,7 @@ pub(crate) fn imbalance_of(layout: &Layout, asked: &[Requests]) -> f64 {
     imbalance(&loads)
 }
 
-/// The time between the two earlier moments whose counts are kept.
+/// The interval between snapshots.
 const WINDOW: Duration = Duration::from_secs(60);
 const BAND: f64 = 0.15;
 

@@ -1,7 +1,7 @@
-//! Writes the log: one line per event that a person should know of, on standard error, as text or as JSON.
+//! Sets up logging: one line per event, on standard error, as text or JSON.
 //!
-//! If something fails in the storage engine, the engine writes the reason through the crate `log`. These messages join
-//! the others under the module `fjall`; `log.level = "info,fjall=debug"` shows more of them.
+//! The fjall engine reports its failures through the `log` crate. Those messages are forwarded under the target `fjall`;
+//! `log.level = "info,fjall=debug"` shows more of them.
 
 use crate::config::settings::log_filter::filter;
 use crate::config::settings::{LogFormat, Settings};
@@ -20,14 +20,14 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::prelude::*;
 
-/// Starts to write this process's log to standard error, and the audit log also to its file. Later calls change
-/// nothing. The error is a sentence that says why the file cannot be written.
+/// Starts logging to standard error, and the audit log to its file as well. Later calls have no effect. Fails with a message if the audit
+/// file cannot be written.
 pub fn start(settings: &Settings) -> Result<(), String> {
     let filter =
         filter(&settings.log_level).unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
-    // Whatever the level is, the log has the orders that change the cluster.
+    // Admin commands are logged at every log level.
     let filter = filter.with_target(audit::TARGET, LevelFilter::INFO);
-    // The crate `log` drops messages that the filter would drop, before it formats them.
+    // Lets the `log` crate drop filtered messages before it formats them.
     let shown = ENGINE_LEVELS.iter().rev().find(|(_, level)| filter.would_enable(ENGINE, level));
     log::set_max_level(shown.map_or(log::LevelFilter::Off, |(theirs, _)| theirs.to_level_filter()));
     let _ = log::set_logger(&EngineLog);
@@ -40,7 +40,7 @@ pub fn start(settings: &Settings) -> Result<(), String> {
     });
     let registry = tracing_subscriber::registry().with(filter).with(audit);
     let lines = tracing_subscriber::fmt::layer();
-    // Ignores an error: other code in this process then writes a log already, which is as good.
+    // This fails only if the process already has a subscriber, which is fine.
     let _ = match settings.log_format {
         LogFormat::Text => {
             let lines = lines.with_writer(std::io::stderr).fmt_fields(OneLine);
@@ -54,7 +54,7 @@ pub fn start(settings: &Settings) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes the message and the fields of an event on one line, whatever text of users they hold.
+/// Writes an event's message and fields on one line, whatever user-supplied text they contain.
 struct OneLine;
 
 impl<'w> FormatFields<'w> for OneLine {
@@ -65,7 +65,7 @@ impl<'w> FormatFields<'w> for OneLine {
     }
 }
 
-/// Opens the file of the audit log, to append to it. Only its owner can read it.
+/// Opens the audit log for appending. A new file is readable only by its owner.
 fn audit_file(path: &Path) -> Result<File, String> {
     let opened = OpenOptions::new().append(true).create(true).mode(0o600).open(path);
     opened.map_err(|e| {
@@ -98,8 +98,8 @@ impl log::Log for EngineLog {
     fn flush(&self) {}
 }
 
-/// Returns the level of an engine's message. The engine's reports on its daily work only matter to somebody who looks
-/// for a fault. It also reports a merge that this node has put off as a failure, which it is not.
+/// Maps an engine message to a log level. Its routine messages matter only for debugging. It also reports a compaction that this node has
+/// deferred as a failure, which it is not.
 fn engine_level(theirs: log::Level, message: &str) -> Level {
     if message.contains(MERGE_PUT_OFF) {
         return Level::DEBUG;

@@ -1,7 +1,6 @@
 //! Measures the memory of this process against its limit (`docs/storage.md#memory`).
 //!
-//! [`allowance`] finds out what the system allows, and [`budget`] divides it. What a node refuses at which level is decided in
-//! `gramme-node`.
+//! [`allowance`] reads the system's limits, and [`budget`] divides the memory. `gramme-node` decides what to refuse at each pressure level.
 
 mod allowance;
 mod budget;
@@ -33,15 +32,15 @@ pub(crate) struct MemoryGauge {
     heap: Option<Arc<dyn Heap>>,
     /// The resident memory at the last sample.
     resident_bytes: AtomicU64,
-    /// The use at which the process would come too close to a limit of the system, by the last sample. Fragmentation lowers it.
+    /// The usage at which the process would come too close to a system limit, as of the last sample. Fragmentation lowers it.
     capacity_bytes: AtomicU64,
     peak_bytes: AtomicU64,
-    /// The last pressure, as its position in [`Pressure::ALL`].
+    /// The last pressure level, as an index into [`Pressure::ALL`].
     pressure: AtomicU8,
 }
 
 impl MemoryGauge {
-    /// Asks the system what it allows, and logs the limit that follows from that and the settings.
+    /// Derives the memory limit from the system's limits and the settings, and logs it.
     pub(crate) fn new(settings: &Settings, heap: Option<Arc<dyn Heap>>) -> Arc<MemoryGauge> {
         let budget = Budget::new(settings, &allowance::read());
         budget.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -58,7 +57,7 @@ impl MemoryGauge {
         Arc::new(gauge)
     }
 
-    /// Returns the memory as it is now. Takes a few atomic loads and no system call.
+    /// Returns the current usage and pressure. Costs a few atomic loads and no system call.
     pub(crate) fn read(&self) -> Memory {
         let used_bytes = self.used_bytes();
         let (limits, before) = (self.budget.limits, Pressure::ALL[usize::from(self.pressure.load(Relaxed))]);
@@ -73,7 +72,7 @@ impl MemoryGauge {
         self.heap.as_ref().map_or_else(|| self.resident_bytes.load(Relaxed), |heap| heap.allocated_bytes())
     }
 
-    /// Returns the highest use that a sample has found.
+    /// Returns the highest usage sampled so far.
     pub(crate) fn peak_bytes(&self) -> u64 {
         self.peak_bytes.load(Relaxed).max(self.read().used_bytes)
     }
@@ -91,7 +90,7 @@ impl MemoryGauge {
         })
     }
 
-    /// Samples the resident memory for ever, and logs changes of the pressure.
+    /// Samples the resident memory forever, and logs changes in pressure.
     pub(crate) async fn monitor(&self) {
         let (mut logged, mut logged_at) = (Pressure::Normal, None::<Instant>);
         loop {
@@ -118,7 +117,7 @@ impl MemoryGauge {
         }
         self.resident_bytes.store(footprint.resident, Relaxed);
         let used_bytes = self.used_bytes();
-        // Without headroom, the few bytes that are freed until the next sample make no room.
+        // With no headroom, the few bytes that are freed before the next sample must not count as capacity.
         let capacity_bytes = match self.budget.headroom_bytes(footprint) {
             0 => 0,
             headroom => used_bytes.saturating_add(headroom),

@@ -1,12 +1,10 @@
-//! The metrics of a node, in the Prometheus text format at `/metrics`. Names begin with `gramme_`, units are base
-//! units (but for one that was released in milliseconds), and keys are never labels. `docs/http-operators.md`
-//! lists them.
+//! A node's metrics, served in the Prometheus text format at `/metrics`. Names begin with `gramme_`, units are base units (except for one
+//! metric that was released in milliseconds), and keys are never labels. `docs/http-operators.md` lists them.
 //!
-//! Counters that alerts look at are there from the start: Prometheus sees growth only from one sample to the next, and
-//! would miss what happens before the first one.
+//! Counters that alerts use exist from startup, because Prometheus sees only increases between samples and would miss events before the
+//! first one.
 //!
-//! Each shard has counters of its own (label `shard`), so that no two threads write to one cache line. A reader adds
-//! them up.
+//! Each shard has its own counters (label `shard`), to avoid false sharing. Queries must sum over the shards.
 
 mod events;
 mod families;
@@ -62,12 +60,12 @@ impl Metrics {
         // Many dashboards look for these two metrics by these names.
         let (open_files, max_files) = (Gauge::default(), Gauge::default());
         root.register("process_open_fds", "Files that this process has open", open_files.clone());
-        root.register("process_max_fds", "Files that it may open", max_files.clone());
+        root.register("process_max_fds", "Limit on open files", max_files.clone());
         let standing = Standing::new();
         root.register_collector(Box::new(standing.clone()));
         let registry = root.sub_registry_with_prefix("gramme");
         let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION")), ("engine", engine)]);
-        registry.register("build", "What runs here", info);
+        registry.register("build", "Version and storage engine", info);
         let families = Families::register(registry);
         let fsync = Histogram::new(exponential_buckets(50e-6, 2.0, 16));
         registry.register("fsync_duration_seconds", "Durable syncs of the store", fsync.clone());
@@ -77,7 +75,7 @@ impl Metrics {
         let imbalance = Gauge::default();
         registry.register(
             "load_imbalance",
-            "Of the members, the part whose load lies more than 15 % from its fair part, by what clients asked here in the last minute or two",
+            "Fraction of members whose load is more than 15 % off their fair share, based on this node's client requests in the last minute or two",
             imbalance.clone(),
         );
         Arc::new(Metrics {
@@ -109,7 +107,7 @@ impl Metrics {
         }
     }
 
-    /// Updates the metrics of the store from the durations of its syncs, in nanoseconds, and from its figures.
+    /// Updates the store's metrics from its sync durations, in nanoseconds, and its statistics.
     pub(crate) fn observe_store(&self, sync_nanos: &[u64], stats: Stats) {
         for &nanos in sync_nanos {
             self.fsync.observe(nanos as f64 / 1e9);
@@ -118,14 +116,14 @@ impl Metrics {
         self.batches.set(i64::try_from(stats.batches).unwrap_or(i64::MAX));
     }
 
-    /// Updates how many files are open, if the system says, and how many may be.
+    /// Updates the number of open files, if known, and their limit.
     pub(crate) fn observe_files(&self, open: Option<usize>, max: usize) {
         self.open_files.set(open.and_then(|open| i64::try_from(open).ok()).unwrap_or_default());
         self.max_files.set(i64::try_from(max).unwrap_or(i64::MAX));
     }
 }
 
-/// The counters of one shard. Each is made at its first use and kept.
+/// The counters of one shard. Each is created on first use and cached.
 pub(crate) struct ShardMetrics {
     families: Families,
     shard: u32,
@@ -158,7 +156,6 @@ pub(crate) struct ShardMetrics {
 }
 
 impl ShardMetrics {
-    /// Makes the counters of a shard.
     pub(crate) fn new(metrics: &Metrics, shard: usize) -> ShardMetrics {
         let families = metrics.families.clone();
         let shard = shard as u32;
@@ -199,7 +196,7 @@ impl ShardMetrics {
         shard_metrics
     }
 
-    /// Makes the counters that alerts look at.
+    /// Creates the counters that alerts use.
     fn begin_alerted(&self) {
         self.event("hints_full");
         for door in [Door::Http, Door::Resp] {
@@ -211,8 +208,8 @@ impl ShardMetrics {
         }
     }
 
-    /// Updates how many tombstones the shard keeps. Without a call the metric is absent: a shard that removes none does
-    /// not count them.
+    /// Sets the shard's tombstone count. The metric is absent until the first call: a shard that reclaims no tombstones does not count
+    /// them.
     pub(crate) fn tombstones(&self, count: i64) {
         self.families.tombstones.get_or_create_owned(&ShardLabel { shard: self.shard }).set(count);
     }
@@ -297,7 +294,7 @@ impl ShardMetrics {
     }
 }
 
-/// How the metric counts the values that a read has found.
+/// The labels for the number of siblings that a read found.
 const VERSIONS: [&str; 4] = ["one", "two", "three", "more"];
 const OPS: usize = 5;
 const ANSWERS: usize = 6;

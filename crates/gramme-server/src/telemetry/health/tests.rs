@@ -1,7 +1,7 @@
 use super::*;
 use gramme_core::{Layout, NodeId, PartitionId};
 
-/// Returns the layout of nodes n0, n1 and so on, which lie in the zones z0, z1 and so on in turn.
+/// Returns a layout of nodes n0, n1 and so on, assigned round-robin to zones z0, z1 and so on.
 fn layout(nodes: usize, zones: usize) -> Layout {
     let member = |at: usize| gramme_core::Member {
         id: id(at),
@@ -18,14 +18,14 @@ fn id(at: usize) -> NodeId {
     NodeId(at as u64 + 1)
 }
 
-/// Returns the overview of three nodes whose ring does not change.
+/// Returns the overview of three nodes with no ring change.
 fn overview(asked: Json, statuses: &[Told], change: Json) -> Json {
     let layout = layout(3, 3);
     super::overview(asked, statuses, change, Layouts { reads: &layout, newest: &layout })
 }
 
-/// Returns the overview of a ring that moves from `reads` to `newest`, which has all its nodes. Each node that is up
-/// says that it reads by `read_by_others`.
+/// Returns the overview during a ring change from `reads` to `newest`, which contains all nodes. Each node that is up reports
+/// `read_by_others` as its read layout.
 fn overview_without(down: &[usize], reads: &Layout, newest: &Layout, read_by_others: &Layout) -> Json {
     let describe = |(at, member): (usize, &gramme_core::Member)| {
         let health = if down.contains(&at) { "down" } else { "up" };

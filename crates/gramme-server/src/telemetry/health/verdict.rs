@@ -1,8 +1,8 @@
-//! The verdict on the cluster in one line. It follows the live homes of each partition, not the number of nodes that
-//! are down: a whole zone may be down while every partition keeps its quorum.
+//! The one-line verdict on the cluster. It depends on the live homes of each partition, not on the number of nodes that are down: a whole
+//! zone can be down while every partition keeps its quorum.
 //!
-//! Invariant: the verdict is critical only if a partition of a layout that nodes read by has no majority of live homes,
-//! or if so many nodes are full that too few are left to take a write.
+//! Invariant: the verdict is critical only if a partition of a read layout lacks a majority of live homes, or if so many nodes are full
+//! that too few remain to accept a write.
 
 use super::outages::Outage;
 use super::{Member, State};
@@ -10,11 +10,11 @@ use crate::text::figures::counted;
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The layouts of the asked node.
+/// The layouts of the queried node.
 #[derive(Clone, Copy)]
 pub(crate) struct Layouts<'a> {
     pub(crate) reads: &'a Layout,
-    /// The layout to which the ring is moving; the same as `reads` if it does not change.
+    /// The target of the ring change, or the same as `reads` if there is none.
     pub(crate) newest: &'a Layout,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn verdict(
     let up = members.iter().filter(|member| is_up(member)).count();
     let summary = summary(members, up, outages);
 
-    // Nodes move to a new layout one by one, so others may read by it before the asked node does.
+    // Nodes switch to a new layout one at a time, so others may read from it before the queried node does.
     let newest_hash = layouts.newest.hash().to_string();
     let mut statuses = members.iter().filter_map(|member| member.told.as_ref().ok());
     let is_newest_read = statuses.any(|status| status["layout"]["hash"] == newest_hash);
@@ -79,7 +79,7 @@ pub(super) fn verdict(
         return ("critical", summary + &consequence);
     }
 
-    // A ring change goes on by itself, so what may fail must hold for the layout after it too.
+    // A ring change proceeds automatically, so the safety margin must also hold for its target layout.
     let spare = reads.fewest().min(newest.fewest()).saturating_sub(quorum);
     let may_fail =
         |zone: &&str| [&reads, &newest].iter().all(|homes| homes.keeps_quorum_without(zone, quorum));
@@ -125,8 +125,8 @@ pub(super) fn verdict(
     ("degraded", format!("{summary}; every key has {at_least}{fewest} of {n} homes; {margin}"))
 }
 
-/// Returns the members that count towards quorums, each with its zone. Nobody asks a member that was declared lost,
-/// even if it runs.
+/// Returns the members that count towards quorums, with their zones. A member that was declared lost gets no requests, even if it is
+/// running.
 fn live_zones<'a>(layouts: Layouts<'_>, members: &[Member<'a>]) -> BTreeMap<NodeId, &'a str> {
     let live = members.iter().filter(|member| member.state.serves() || is_only_peer(member));
     let zones: BTreeMap<&str, &str> =
@@ -137,7 +137,7 @@ fn live_zones<'a>(layouts: Layouts<'_>, members: &[Member<'a>]) -> BTreeMap<Node
         .collect()
 }
 
-/// Returns whether a member answers as a peer, and so counts towards quorums, although its HTTP port does not answer.
+/// Returns whether a member responds as a peer, and so counts towards quorums, although its HTTP port does not respond.
 fn is_only_peer(member: &Member<'_>) -> bool {
     member.state == State::NoAnswer
         && member.described["connected"] == true

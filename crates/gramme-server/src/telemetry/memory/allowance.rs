@@ -3,7 +3,7 @@
 use rustix::process::{Resource, getrlimit};
 use std::path::{Path, PathBuf};
 
-/// The limits of the system, in bytes; `None` where there is none, or the system does not say.
+/// The system's limits in bytes; `None` if unlimited or unknown.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Allowance {
     pub(super) machine: Option<u64>,
@@ -25,7 +25,7 @@ pub(super) fn read() -> Allowance {
     }
 }
 
-/// Whether a `ulimit` allows so little that `gramme-alloc` reserves no address space ahead.
+/// Whether a `ulimit` is so low that `gramme-alloc` reserves no address space in advance.
 pub(super) fn is_small_ulimit(bytes: u64) -> bool {
     bytes < 2 << 30
 }
@@ -42,16 +42,16 @@ fn machine_bytes() -> Option<u64> {
     String::from_utf8(output.stdout).ok()?.trim().parse().ok()
 }
 
-/// The size of a process in bytes, in each of the ways in which the system limits it.
+/// The size of a process in bytes, by each measure that the system limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Footprint {
-    /// What is in RAM and the system cannot drop, as it can the pages of files.
+    /// Resident memory that the kernel cannot evict, which excludes file-backed pages.
     pub(super) resident: u64,
     pub(super) data: u64,
     pub(super) address_space: u64,
 }
 
-/// Measures this process, if the system says.
+/// Measures this process. Returns `None` on systems without `/proc`.
 pub(super) fn footprint() -> Option<Footprint> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let figure = |name| status_bytes(&status, name);
@@ -62,7 +62,7 @@ pub(super) fn footprint() -> Option<Footprint> {
     })
 }
 
-/// Returns a figure of `/proc/self/status` or `/proc/meminfo`, in bytes.
+/// Returns a field of `/proc/self/status` or `/proc/meminfo`, in bytes.
 pub(crate) fn status_bytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
@@ -76,7 +76,7 @@ fn cgroup_bytes(file: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     for mount in mounts.lines().filter_map(CgroupMount::parse) {
         let Some(own) = mount.directory(&groups) else { continue };
         for directory in own.ancestors().take_while(|directory| directory.starts_with(mount.point)) {
-            // Above `memory.high` the kernel throttles a process so hard that it no longer answers.
+            // Above `memory.high`, the kernel throttles a process until it is unresponsive.
             for name in ["memory.max", "memory.high", "memory.limit_in_bytes"] {
                 limits.extend(file(&directory.join(name)).and_then(|text| text.trim().parse::<u64>().ok()));
             }

@@ -13,13 +13,13 @@ use gramme_node::{MemoryLimits, Pressure};
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     pub(crate) limits: MemoryLimits,
-    /// What sets the limit, for people.
+    /// Where the limit comes from, for messages.
     pub(crate) source: &'static str,
-    /// The size of the caches of records and table blocks together.
+    /// The combined size of the record cache and the block cache.
     pub(crate) cache_bytes: usize,
     /// The settings that had to be lowered, one sentence each.
     pub(crate) warnings: Vec<String>,
-    /// The size from which the process must not grow, however little of it is in use.
+    /// The size beyond which the process must not grow, however little of it is in use.
     footprint_max: Footprint,
     shards: usize,
 }
@@ -78,32 +78,32 @@ impl Budget {
         resident.min(address_space).min(max.data.saturating_sub(footprint.data))
     }
 
-    /// Returns the size of a kind of buffers: `bytes_max`, or an eighth of the limit if that is less.
+    /// Returns the limit for one kind of buffer: `bytes_max`, or an eighth of the memory limit if that is less.
     pub(crate) fn buffer_bytes(&self, bytes_max: usize) -> usize {
         self.part(8, bytes_max)
     }
 
-    /// The memory for all requests that are arriving.
+    /// The memory limit for all requests that are being received.
     pub(crate) fn arriving_bytes(&self) -> usize {
         self.buffer_bytes(ARRIVING_BYTES_MAX)
     }
 
-    /// The bytes of the larger requests that the node works on at a time. Each is copied several times on its way.
+    /// The total size of the large requests that the node processes at once. Each is copied several times along the way.
     pub(crate) fn turn_bytes(&self) -> usize {
         self.part(32, TURN_BYTES_MAX)
     }
 
-    /// The bytes of one Redis command, transaction or reply.
+    /// The maximum size of one Redis command, transaction or reply.
     pub(crate) fn command_bytes(&self) -> usize {
         self.buffer_bytes(RESP_COMMAND_BYTES_MAX)
     }
 
-    /// The bytes of replies that wait for all Redis clients together. Those that are being gathered count as the largest.
+    /// The limit on unread replies across all Redis clients. A reply that is still being built counts at the maximum size.
     pub(crate) fn unread_bytes(&self) -> usize {
         self.part(3, UNREAD_BYTES_MAX).max(4 * UNREAD_PAUSE_BYTES)
     }
 
-    /// The bytes of the body of one HTTP request. A full node has no memory to decode a large one.
+    /// The maximum size of an HTTP request body. A full node has no memory to decode a large one.
     pub(crate) fn body_bytes(&self, pressure: Pressure) -> usize {
         self.part(if pressure < Pressure::Full { 4 } else { 32 }, RESTORE_BYTES_MAX)
     }
@@ -113,14 +113,14 @@ impl Budget {
         self.part(8 * self.shards as u64, PEER_QUEUE_BYTES_MAX).max(2 * self.turn_bytes())
     }
 
-    /// Returns a part of the limit, within `bytes_max`. A value of the usual maximum size always fits.
+    /// Returns a fraction of the limit, capped at `bytes_max`. A value of the default maximum size always fits.
     fn part(&self, divisor: u64, bytes_max: usize) -> usize {
         let part = usize::try_from(self.limits.limit_bytes / divisor).unwrap_or(usize::MAX);
         part.max(2 * VALUE_BYTES_DEFAULT_MAX).min(bytes_max)
     }
 }
 
-/// Returns how large the heap of one of `nodes` processes can get, and the limit that decides it.
+/// Returns the maximum heap size for one of `nodes` processes, and which limit determines it.
 fn usable_bytes(allowance: &Allowance, nodes: u32, shards: usize) -> (u64, &'static str) {
     let share = |bytes: u64| bytes / u64::from(nodes.max(1));
     let overhead = PROCESS_BYTES + SHARD_BYTES * shards as u64;
@@ -137,8 +137,8 @@ fn usable_bytes(allowance: &Allowance, nodes: u32, shards: usize) -> (u64, &'sta
     known.min().unwrap_or((UNKNOWN_BYTES, "the default for an unknown machine"))
 }
 
-/// Returns the limits of the system less a margin. Under a large `ulimit` the allocator reserves address space ahead, so
-/// that its size says nothing.
+/// Returns the system's limits minus a margin. Under a large `ulimit` the allocator reserves address space in advance, so the size of the
+/// address space is meaningless.
 fn footprint_max(allowance: &Allowance, nodes: u32) -> Footprint {
     let within = |limit: Option<u64>| {
         limit.map_or(u64::MAX, |bytes| (bytes / 100 * CEILING_PERCENT).saturating_sub(MARGIN_BYTES))
@@ -152,23 +152,23 @@ fn footprint_max(allowance: &Allowance, nodes: u32) -> Footprint {
 }
 
 const MIB: u64 = 1 << 20;
-/// These are parts of the usable memory. What lies above the limit is for fragmentation, for reads and for tombstones.
+/// Percentages of the usable memory. The gap above the limit is for fragmentation, reads and tombstones.
 const DEFAULT_PERCENT: u64 = 75;
 const SETTING_PERCENT_MAX: u64 = 85;
 const CEILING_PERCENT: u64 = 92;
 const MARGIN_BYTES: u64 = 8 * MIB;
-/// What a process takes beside its heap: the stacks of its threads, and the allocator's own tables and half-used pages.
+/// A process's memory outside the heap: thread stacks, and the allocator's metadata and partly used pages.
 const PROCESS_BYTES: u64 = 48 * MIB;
 const SHARD_BYTES: u64 = 8 * MIB;
-/// The same for `ulimit`, which also counts what is reserved and not yet touched: whole stacks, and a page of up to 4 MiB
-/// for each size class that a thread uses.
+/// The same for `ulimit`, which also counts reserved but untouched memory: entire stacks, and a page of up to 4 MiB for each size class
+/// that a thread uses.
 const RESERVED_BYTES: u64 = 80 * MIB;
 const SHARD_RESERVED_BYTES: u64 = 24 * MIB;
 /// The address space of the program's code and libraries.
 const MAPPED_BYTES: u64 = 96 * MIB;
-/// The usable memory if the system tells of no limit at all: so much that `storage.memory_mb` alone decides.
+/// The usable memory if the system reports no limit: so large that only `storage.memory_mb` matters.
 const UNKNOWN_BYTES: u64 = 1 << 50;
-/// Enough for some hundred thousand small values. Only what is used takes memory.
+/// Enough for a few hundred thousand small values. The cache allocates only what it uses.
 const CACHE_BYTES_DEFAULT: u64 = 128 * MIB;
 
 #[cfg(test)]

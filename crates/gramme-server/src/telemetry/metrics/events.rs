@@ -2,7 +2,7 @@
 
 use gramme_node::Probe;
 
-/// Returns the name of an event that is counted, or `None` for one that is measured.
+/// Returns the name of a counted event, or `None` for a probe that carries a measurement.
 pub(super) fn word_of(probe: Probe) -> Option<&'static str> {
     Some(match probe {
         Probe::Forwarded => "forwarded",
