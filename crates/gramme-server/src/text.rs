@@ -1,4 +1,4 @@
-//! Parses and formats text that people read and write.
+//! Parses and formats human-readable text.
 
 pub mod escapes;
 pub mod figures;
@@ -7,8 +7,7 @@ pub mod time;
 
 use std::net::SocketAddr;
 
-/// Returns the known word that is most similar to a mistyped one, or `None` if no known word is similar enough to be
-/// the one that was meant.
+/// Returns the known word that is most similar to a mistyped one, or `None` if none is close enough.
 pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     known
         .into_iter()
@@ -18,7 +17,7 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
         .map(|(_, candidate)| candidate)
 }
 
-/// Returns an address as people write it. At a socket for both families, clients with IPv4 come from `::ffff:10.0.0.1`.
+/// Unmaps IPv4 addresses. On a dual-stack socket, an IPv4 client appears as `::ffff:10.0.0.1`.
 pub(crate) fn plain_address(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }

@@ -1,13 +1,10 @@
-//! Who the clients of this node are, and what each may do. Both doors ask this module.
+//! Authentication and permissions for both doors.
 //!
-//! ```text
-//! grants   the text form of a right, such as `read:carts/u4`
-//! tokens   makes tokens, and hashes them
-//! change   adds, changes and removes users
-//! between  how nodes of the cluster prove themselves at each other's HTTP doors
-//! refusals logs who was refused
-//! audit    logs the orders that change the cluster
-//! ```
+//! - [`grants`]: the text form of a permission, such as `read:carts/u4`.
+//! - [`tokens`]: generates and hashes tokens.
+//! - [`refusals`]: logs refused clients.
+//!
+//! See also `service/user_changes.rs`, `service/node_auth.rs` and `telemetry/audit.rs`.
 
 pub(crate) mod grants;
 pub(crate) mod refusals;
@@ -20,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// A user as this node knows it.
+/// This node's copy of a user.
 #[derive(Debug)]
 pub(crate) struct Known {
     pub(crate) name: String,
@@ -28,14 +25,14 @@ pub(crate) struct Known {
     is_admin: bool,
 }
 
-/// A client that this node has admitted.
+/// The identity of an authenticated client.
 #[derive(Clone, Debug)]
 pub(crate) enum Who {
     /// Anybody: the cluster has neither a token nor users.
     Anyone,
     /// A client that has presented `security.token`, which is an administrator.
     Token,
-    /// Another node of this cluster, which may read how this one is.
+    /// Another node of this cluster, which may read this node's status.
     Node,
     /// A user, who has presented the token with this hash.
     User(Arc<Known>, TokenHash),
@@ -51,7 +48,7 @@ impl Who {
         }
     }
 
-    /// Returns whether the client has a right on everything.
+    /// Returns whether the client has this permission globally.
     pub(crate) fn may(&self, right: Right) -> bool {
         match self {
             Who::Anyone | Who::Token => true,
@@ -60,7 +57,7 @@ impl Who {
         }
     }
 
-    /// Returns whether the client has a right on all keys of a bucket that begin with `prefix`.
+    /// Returns whether the client has this permission on all keys of a bucket that begin with `prefix`.
     pub(crate) fn may_with(&self, right: Right, bucket: &str, prefix: &[u8]) -> bool {
         match self {
             Who::Anyone | Who::Token => true,
@@ -69,7 +66,7 @@ impl Who {
         }
     }
 
-    /// Returns whether the client has a right on any key of a bucket.
+    /// Returns whether the client has any permission on any key of a bucket.
     pub(crate) fn may_something_in(&self, bucket: &str) -> bool {
         match self {
             Who::Anyone | Who::Token => true,
@@ -99,13 +96,13 @@ pub(crate) enum Presented<'a> {
     Pair(&'a [u8], &'a [u8]),
 }
 
-/// The users of the cluster. Shard 0 replaces them whenever gossip brings news, and all threads read them.
+/// The cluster's users. Shard 0 replaces them whenever gossip brings a change, and all threads read them.
 #[derive(Debug, Default)]
 pub(crate) struct Users {
     known: RwLock<Arc<BTreeMap<String, Arc<Known>>>>,
     removed: RwLock<BTreeSet<String>>,
     count: AtomicU64,
-    /// Grows with every change, so that a connection notices when to look again.
+    /// Increases with every change, so that a connection knows when to recheck its user.
     revision: AtomicU64,
     level: AtomicU32,
 }
@@ -139,8 +136,8 @@ impl Users {
         self.removed.read().unwrap_or_else(PoisonError::into_inner).contains(name)
     }
 
-    /// Returns a name that a client has given, for the log, if there is such a user. People put tokens in the place of
-    /// names, and a token must not be logged.
+    /// Returns a client-supplied name for the log, but only if that user exists. People mistakenly pass tokens as names, and a token must
+    /// not be logged.
     pub(crate) fn name_for_log(&self, given: Option<&[u8]>) -> String {
         let Some(given) = given else { return DEFAULT.to_owned() };
         match std::str::from_utf8(given) {
@@ -149,22 +146,22 @@ impl Users {
         }
     }
 
-    /// Returns a number that is another one after every change.
+    /// Returns a number that changes whenever the users do.
     pub(crate) fn revision(&self) -> u64 {
         self.revision.load(std::sync::atomic::Ordering::Acquire)
     }
 
-    /// Returns the level whose formats the cluster uses.
+    /// Returns the cluster's format level.
     pub(crate) fn level(&self) -> u32 {
         self.level.load(Relaxed)
     }
 
-    /// Returns who a client is that has presented nothing; `None` if clients have to.
+    /// Returns the identity of a client without credentials, or `None` if credentials are required.
     pub(crate) fn stranger(&self, token: Option<&Token>) -> Option<Who> {
         (token.is_none() && self.count.load(Relaxed) == 0).then_some(Who::Anyone)
     }
 
-    /// Returns who has presented this; `None` if it is not valid.
+    /// Authenticates a client. Returns `None` if the credentials are invalid.
     pub(crate) fn identify(&self, token: Option<&Token>, presented: Presented<'_>) -> Option<Who> {
         if let Some(anyone) = self.stranger(token) {
             return Some(anyone);
@@ -180,12 +177,12 @@ impl Users {
         };
         let known = self.get(std::str::from_utf8(name).ok()?)?;
         let hash = tokens::hash(secret);
-        // The comparison may take longer the more of a hash is right. That tells nothing about the token itself.
+        // This comparison is not constant-time, but the timing of a hash comparison reveals nothing about the token.
         let is_valid = !known.user.is_off && known.user.tokens.contains(&hash);
         is_valid.then_some(Who::User(known, hash))
     }
 
-    /// Returns the same client as the users are known now; `None` if the user or the token was removed.
+    /// Revalidates a client against the current users. Returns `None` if its user is disabled, or the user or token was removed.
     pub(crate) fn again(&self, token: Option<&Token>, who: &Who) -> Option<Who> {
         match who {
             Who::Anyone => self.stranger(token),
@@ -199,11 +196,10 @@ impl Users {
     }
 }
 
-/// The name that Redis has for a client that gives none.
+/// Redis's name for a client that gives no user name.
 pub(crate) const DEFAULT: &str = "default";
 
-/// Returns the name of a user as the log may show it. People also type a token in the place of a name, so a name that no
-/// user has is left out.
+/// Returns a user name that is safe to log. Unknown names are hidden, because people mistakenly type a token instead of a name.
 pub(crate) fn name_for_log<'n>(users: &Users, name: &'n str, is_done: bool) -> &'n str {
     if is_done || users.get(name).is_some() { name } else { "(no such user)" }
 }

@@ -1,12 +1,12 @@
-//! Logs when this node reaches so few members that requests at quorum fail, and when it reaches enough again.
+//! Logs when this node loses its quorum, and when it regains it.
 //!
-//! A connection may break for a moment, so the log reports an outage only if two checks in a row find it.
+//! Connections can drop briefly, so an outage is logged only if two consecutive checks find it.
 
 use crate::text::figures::{counted, span};
 use gramme_core::{Layout, NodeId, PartitionId};
 use std::time::Instant;
 
-/// The present outage, if there is one. The caller checks once a second.
+/// The current outage, if any. The caller checks once a second.
 #[derive(Debug, Default)]
 pub(crate) struct Outage {
     /// The time since which some partition has had no quorum; `None` if all have one.
@@ -48,7 +48,7 @@ impl Outage {
             away.map(|member| format!("{} at {}", member.name, member.address)).collect();
         away.sort();
         Some(format!(
-            "too few members are there for a quorum: this node does not reach {}. Requests at quorum fail in {} of {}; those for fewer answers, as r=1 and w=1, go on. Start what is down, or look at the network",
+            "too few members are there for a quorum: this node does not reach {}. Requests at quorum fail in {} of {}; those that need fewer replies, such as r=1 and w=1, still work. Start the nodes that are down, or check the network",
             away.join(", "),
             failing,
             counted(layout.partitions() as u64, "partition", "partitions"),

@@ -1,7 +1,6 @@
-//! Counts how long gets and puts took at the doors, and how often a key had several values. A node gives these figures
-//! in its status. `/metrics` has more figures, for tools that keep a history.
+//! The latency histograms and sibling counts in a node's status. `/metrics` has more, for tools that keep a history.
 //!
-//! Each shard has a tally of its own, and a reader adds them up. All counts grow until the process ends.
+//! Each shard has its own tally, and readers sum them. The counts are never reset.
 
 use crate::telemetry::metrics::{Op, RequestResult};
 use gramme_node::Probe;
@@ -14,17 +13,17 @@ use std::time::{Duration, Instant};
 /// The counts of one shard.
 pub(crate) struct Tally {
     took: [[AtomicU64; BUCKETS]; 2],
-    /// How long buffered writes were in memory alone.
+    /// How long buffered writes were only in memory.
     buffered: [AtomicU64; BUCKETS],
-    /// The number of reads that were answered with several values.
+    /// The number of reads that returned siblings.
     shown: AtomicU64,
-    /// The number of reads that found one, two, three and more values that no write had replaced.
+    /// The number of reads that found one, two, three, or more siblings.
     versions: [AtomicU64; 4],
     /// The number of merges that left several values under a key.
     joined: AtomicU64,
     /// How often an audit found that a home has lost or regained a value without noticing.
     audits: AtomicU64,
-    /// The commands of Redis clients, the reads among them that found a value, and those that found none.
+    /// Redis commands, read hits and read misses.
     redis: [AtomicU64; 3],
 }
 
@@ -59,7 +58,7 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// Counts a request that a door has answered.
+    /// Counts a completed request.
     pub(crate) fn request(&self, op: Op, answer: RequestResult, took: Duration) {
         let at = match op {
             Op::Get => 0,
@@ -84,7 +83,7 @@ impl Tally {
         };
     }
 
-    /// Counts an event of the node, if it is one of those that a [`Tally`] has.
+    /// Counts a probe, if it is of a kind that a [`Tally`] tracks.
     pub(crate) fn probe(&self, probe: &Probe) {
         let count = match probe {
             Probe::SiblingsJoined => &self.joined,
@@ -97,8 +96,8 @@ impl Tally {
     }
 }
 
-/// Returns `latency` of the status: pairs of a bucket's upper bound in microseconds and its count, without empty
-/// buckets. `buffered` says how long buffered writes were in memory alone.
+/// Returns the `latency` part of the status: for each non-empty bucket, its upper bound in microseconds and its count. `buffered` is how
+/// long buffered writes were only in memory.
 pub(crate) fn latency_json(tallies: &[Arc<Tally>]) -> Json {
     let of = |counts: fn(&Tally) -> &[AtomicU64; BUCKETS]| -> Vec<Json> {
         let count = |bucket: usize| {
@@ -114,32 +113,32 @@ pub(crate) fn latency_json(tallies: &[Arc<Tally>]) -> Json {
     })
 }
 
-/// The latencies that a node had counted in the last five minutes, one look every ten seconds. So a dashboard that is
-/// opened shows the latest latencies at once.
+/// Snapshots of the latency histograms, one every ten seconds for the last five minutes, so that a newly opened dashboard can show recent
+/// latencies at once.
 #[derive(Default)]
 pub(crate) struct Past(Mutex<VecDeque<(Instant, Json)>>);
 
 impl Past {
-    /// Notes what `latency` returns, unless the last look is less than ten seconds old.
+    /// Records a snapshot from `latency`, unless the last one is less than ten seconds old.
     pub(crate) fn look(&self, now: Instant, latency: impl FnOnce() -> Json) {
         let mut looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if looks.back().is_some_and(|(at, _)| now - *at < LOOK_EVERY) {
             return;
         }
         looks.push_back((now, latency()));
-        // The oldest look is that of five minutes ago, or a little more.
+        // The oldest snapshot is five minutes old, or a little more.
         while looks.get(1).is_some_and(|(at, _)| now - *at >= PAST) {
             looks.pop_front();
         }
     }
 
-    /// Returns the oldest look, with its age; null if there is none.
+    /// Returns the oldest snapshot with its age, or null if there is none.
     pub(crate) fn json(&self, now: Instant) -> Json {
         let looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         looks.front().map_or(Json::Null, |look| look_json(look, now))
     }
 
-    /// Returns all looks with their ages, the oldest first, and then the `present` counts.
+    /// Returns all snapshots with their ages, oldest first, followed by the `current` counts.
     pub(crate) fn all_json(&self, now: Instant, present: Json) -> Json {
         let looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         looks.iter().chain([&(now, present)]).map(|look| look_json(look, now)).collect()
@@ -154,7 +153,7 @@ fn look_json((at, latency): &(Instant, Json), now: Instant) -> Json {
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const PAST: Duration = Duration::from_secs(300);
 
-/// Returns `conflicts` of the status.
+/// Returns the `conflicts` part of the status.
 pub(crate) fn conflicts_json(tallies: &[Arc<Tally>]) -> Json {
     let sum = |count: fn(&Tally) -> &AtomicU64| {
         tallies.iter().map(|tally| count(tally).load(Ordering::Relaxed)).sum::<u64>()
@@ -170,12 +169,12 @@ pub(crate) fn conflicts_json(tallies: &[Arc<Tally>]) -> Json {
     })
 }
 
-/// Returns the upper bound of a bucket: a quarter of an octave more than the bound of the bucket before.
+/// Returns the upper bound of a bucket. Bounds double every four buckets.
 fn bound_us(bucket: usize) -> u64 {
     (FIRST_US * 2f64.powf(bucket as f64 / PER_OCTAVE)).round() as u64
 }
 
-/// Returns the first bucket whose upper bound is at least `took`, or the last bucket if `took` exceeds all bounds.
+/// Returns the first bucket whose upper bound is at least `latency`, or else the last bucket.
 fn bucket_of(took: Duration) -> usize {
     let octaves = (took.as_secs_f64() * 1e6 / FIRST_US).max(1.0).log2();
     ((octaves * PER_OCTAVE).ceil() as usize).min(BUCKETS - 1)
@@ -183,7 +182,7 @@ fn bucket_of(took: Duration) -> usize {
 
 const FIRST_US: f64 = 32.0;
 const PER_OCTAVE: f64 = 4.0;
-/// How many buckets there are. They reach up to half a minute, which is the most that an operation may take.
+/// The number of buckets. They cover 30 seconds, the longest that an operation may take.
 const BUCKETS: usize = 81;
 
 #[cfg(test)]

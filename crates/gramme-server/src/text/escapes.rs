@@ -1,9 +1,9 @@
-//! Keeps users' text from giving orders to a terminal, or forging lines of a log. Such characters are written as JSON escapes them, as in
-//! `\u001b`, so JSON that passes through here means the same as before.
+//! Escapes user-supplied text, so that it cannot control a terminal or forge log lines. Escapes use JSON's syntax, as in `\u001b`, so JSON
+//! keeps its meaning.
 
 use std::io::{self, Write};
 
-/// Returns whether a terminal would obey a character: it is a control character, ends a line, or turns the direction of the text.
+/// Returns whether a terminal would interpret the character: a control character, a line separator, or a bidirectional override.
 pub fn is_obeyed(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -15,7 +15,7 @@ pub fn line(text: &str) -> String {
     escaped
 }
 
-/// Escapes a text, but for its tabs and ends of lines. A byte that is no UTF-8 is written as in `\xff`.
+/// Escapes a text, except for tabs and line endings. Invalid UTF-8 bytes are written as in `\xff`.
 pub fn lines(text: &[u8]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for chunk in text.utf8_chunks() {
@@ -35,7 +35,7 @@ fn push(escaped: &mut String, c: char) {
     if is_obeyed(c) { escaped.push_str(&format!("\\u{:04x}", u32::from(c))) } else { escaped.push(c) }
 }
 
-/// An output that escapes as [`lines`] does. It passes on whole lines, so that it cuts no character in two.
+/// A writer that escapes like [`lines`]. It buffers complete lines, so that it never splits a character.
 pub struct Escaping<W> {
     output: W,
     begun: Vec<u8>,

@@ -1,6 +1,6 @@
-//! Formats numbers for people, in the texts of a node and of its command line.
+//! Formats numbers for the messages of the node and the command line.
 
-/// Writes a number with a comma between groups of three digits.
+/// Formats a number with thousands separators.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -13,12 +13,12 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// Writes a number with its noun, such as `1 row` or `2 rows`.
+/// Formats a number with its noun, such as `1 row` or `2 rows`.
 pub fn counted(number: u64, one: &str, many: &str) -> String {
     format!("{} {}", grouped(number), if number == 1 { one } else { many })
 }
 
-/// Writes a number of bytes in the largest binary unit that leaves it at 1 or more.
+/// Formats a size in the largest binary unit that fits.
 pub fn bytes(bytes: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB"];
     let mut size = bytes as f64;
@@ -33,7 +33,7 @@ pub fn bytes(bytes: u64) -> String {
     if unit == "B" || size >= 10.0 { format!("{size:.0} {unit}") } else { format!("{size:.1} {unit}") }
 }
 
-/// Writes a number of seconds in whole units, in the largest unit that fits.
+/// Formats a duration in the largest unit that fits, rounded down.
 pub fn span(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),

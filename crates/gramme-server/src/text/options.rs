@@ -1,31 +1,29 @@
-//! Reads options that both doors have: levels, names of writes, and what is stored with a value. Each error is a
-//! sentence for the client.
+//! Parses the options that both doors share: consistency levels, request ids, and a value's metadata. Errors are messages for the client.
 
 use gramme_core::bucket::Level;
 use gramme_core::limits::{CONTENT_TYPE_BYTES_MAX, META_BYTES_MAX, META_ENTRIES_MAX};
 use gramme_core::{Layout, RequestId};
 use md5::{Digest, Md5};
 
-/// Reads a level, and checks that the cluster keeps so many copies. `name` is the client's name for the option.
+/// Parses a consistency level, and checks it against N. `name` is the client's name for the option.
 pub(crate) fn level(name: &str, text: &str, layout: &Layout) -> Result<Level, String> {
     let level = Level::parse(text).ok_or_else(|| bad_level(name, text))?;
     level.resolve(layout.n()).map_err(|e| format!("{name}: {e}"))?;
     Ok(level)
 }
 
-/// Reads how many of the nodes that answer must be homes.
+/// Parses how many of the replying nodes must be homes.
 pub(crate) fn homes(name: &str, text: &str, layout: &Layout) -> Result<u8, String> {
     let homes = level(name, text, layout)?.resolve(layout.n());
     homes.map(|homes| homes as u8).map_err(|e| e.to_string())
 }
 
-/// Returns the error for a level that cannot be read.
+/// Returns the error for an invalid level.
 pub(crate) fn bad_level(name: &str, text: &str) -> String {
     format!("{name} is {text:?}: use one, quorum, all or a number from 1")
 }
 
-/// Reads a client's name for a write: 32 hexadecimal digits are the request id itself, and any other text is hashed to
-/// one.
+/// Parses a request id. 32 hexadecimal digits are used as they are, and any other text is hashed.
 pub(crate) fn request(name: &str, text: &str) -> Result<RequestId, String> {
     if text.is_empty() || text.len() > REQUEST_NAME_BYTES_MAX {
         return Err(format!("{name} must have 1 to {REQUEST_NAME_BYTES_MAX} characters"));
@@ -54,7 +52,7 @@ pub(crate) fn check_meta(entries: usize, bytes: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads an ETag that has no quotes.
+/// Parses an unquoted ETag.
 pub(crate) fn tag(name: &str, text: &str) -> Result<u64, String> {
     let digits = Some(text).filter(|text| text.len() == 16);
     digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).ok_or_else(|| {

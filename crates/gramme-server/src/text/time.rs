@@ -1,13 +1,13 @@
-//! Writes and reads times as people and protocols write them. All functions use milliseconds since 1970.
+//! Formats and parses timestamps. All functions use milliseconds since 1970.
 
-/// Writes a time as `2026-11-22T17:48:05.123Z`.
+/// Formats a time as `2026-11-22T17:48:05.123Z`.
 pub fn iso(ms: u64) -> String {
     let t = Parts::of(ms);
     let (hour, minute, second) = (t.hour, t.minute, t.second);
     format!("{:04}-{:02}-{:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", t.year, t.month, t.day, ms % 1000)
 }
 
-/// Reads a time that [`iso`] wrote.
+/// Parses the format of [`iso`].
 pub fn read_iso(text: &str) -> Option<u64> {
     let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
     let numbers = |text: &str, separator| -> Option<Vec<u64>> {
@@ -24,24 +24,24 @@ pub fn read_iso(text: &str) -> Option<u64> {
     if !is_date || !is_time {
         return None;
     }
-    // Years begin in March here, as in `Parts::of`.
+    // Years begin in March here, as in `Parts::from_ms`.
     let (year, from_march) = (year - u64::from(month <= 2), (month + 9) % 12);
     let of_year = (153 * from_march + 2) / 5 + day - 1;
     let days = year * 365 + year / 4 - year / 100 + year / 400 + of_year - 719_468;
     let at = ((days * 24 + hour) * 60 + minute) * 60 + second;
     let at = at * 1000 + ms.parse::<u64>().ok()?;
-    // Refuses a date that does not exist, such as 30 February: it would count as another date.
+    // Rejects nonexistent dates such as 30 February, which would roll over into the next month.
     (iso(at).split_once('T')?.0 == date).then_some(at)
 }
 
-/// Writes a time as `20261122T174805Z`, for names that sort by time.
+/// Formats a time as `20261122T174805Z`, for names that sort by time.
 pub fn compact(ms: u64) -> String {
     let t = Parts::of(ms);
     let (hour, minute, second) = (t.hour, t.minute, t.second);
     format!("{:04}{:02}{:02}T{hour:02}{minute:02}{second:02}Z", t.year, t.month, t.day)
 }
 
-/// Writes a time as `Sun, 22 Nov 2026 17:48:05 GMT`.
+/// Formats a time as `Sun, 22 Nov 2026 17:48:05 GMT`.
 pub(crate) fn http_date(ms: u64) -> String {
     let t = Parts::of(ms);
     let (hour, minute, second) = (t.hour, t.minute, t.second);

@@ -1,12 +1,12 @@
-//! The text form of a right: `read`, `read:BUCKET` or `read:BUCKET/PREFIX`. In a prefix, a percent sign and bytes that
-//! are no plain characters are percent-encoded.
+//! The text form of a permission: `read`, `read:BUCKET` or `read:BUCKET/PREFIX`. In a prefix, percent signs, spaces and bytes that are not
+//! printable ASCII are percent-encoded.
 
 use gramme_core::gossip::user::{Grant, Right, Scope};
 use gramme_core::id::check_bucket;
 use gramme_core::limits::KEY_BYTES_MAX;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 
-/// Reads a right.
+/// Parses a permission.
 pub(crate) fn parse(text: &str) -> Result<Grant, String> {
     let (word, keys) = text.split_once(':').map_or((text, None), |(word, keys)| (word, Some(keys)));
     let right = Right::parse(word).ok_or_else(|| {
@@ -35,7 +35,7 @@ pub(crate) fn parse(text: &str) -> Result<Grant, String> {
     Ok(Grant { right, scope })
 }
 
-/// Writes a right, so that [`parse`] reads it back.
+/// Formats a permission. The inverse of [`parse`].
 pub(crate) fn text(grant: &Grant) -> String {
     let word = grant.right.as_str();
     match &grant.scope {

@@ -1,5 +1,5 @@
-//! Logs who was refused, and what the client wanted. A client that tries again and again must not fill the log, so that
-//! only a few lines a second are written for each reason.
+//! Logs refused clients and what they attempted. Each reason is limited to a few lines per second, so that a retrying client cannot flood
+//! the log.
 
 use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 /// Why a client was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// It has presented no token, or a wrong one.
+    /// The token is missing or wrong.
     Unknown,
-    /// The user lacks a right.
+    /// The user lacks a permission.
     Unentitled,
 }
 
@@ -39,7 +39,7 @@ impl Refusals {
         }
     }
 
-    /// Returns how many refusals were not logged since the last one, or `None` if this one is not to be logged either.
+    /// Returns how many refusals were suppressed since the last logged one, or `None` to suppress this one too.
     fn may_tell(&self, why: Why, now: Instant) -> Option<u64> {
         let mut second = self.0[why as usize].lock().unwrap_or_else(PoisonError::into_inner);
         if second.since.is_none_or(|since| now.saturating_duration_since(since) >= SECOND) {

@@ -1,4 +1,4 @@
-//! Who is admitted, and with which rights.
+//! Tests of authentication and permissions.
 
 use super::*;
 use gramme_core::gossip::user::{Grant, Scope};

@@ -1,5 +1,5 @@
-//! Tokens of users: `NAME.SECRET`. The secret has 192 random bits, so a fast hash is enough to store it: nobody can try
-//! them all. A password that a person made up would need a slow hash, and is refused for that reason.
+//! User tokens, of the form `NAME.SECRET`. The secret has 192 random bits, too many to brute-force, so a fast hash is enough to store it. A
+//! human-chosen password would need a slow hash, and is therefore refused.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,7 +7,7 @@ use gramme_core::gossip::user::TokenHash;
 use ring::digest::{SHA256, digest};
 use std::fmt::Write as _;
 
-/// Makes a new token for a user.
+/// Generates a token for a user.
 pub(crate) fn make(name: &str) -> String {
     let mut secret = [0; 24];
     getrandom::fill(&mut secret)
@@ -19,7 +19,7 @@ pub(crate) fn name_in(token: &[u8]) -> Option<&[u8]> {
     token.iter().rposition(|&byte| byte == b'.').map(|at| &token[..at])
 }
 
-/// Returns the hash under which a token is stored. It is the same as Redis has for a password.
+/// Returns the hash under which a token is stored: SHA-256, as for Redis passwords.
 pub(crate) fn hash(token: &[u8]) -> TokenHash {
     let mut hash = TokenHash::default();
     hash.copy_from_slice(digest(&SHA256, token).as_ref());
@@ -35,12 +35,12 @@ pub(crate) fn hex(hash: &[u8]) -> String {
     })
 }
 
-/// Returns the beginning of a hash, by which people name a token.
+/// Returns a token's short id: the start of its hash.
 pub(crate) fn id(hash: &TokenHash) -> String {
     hex(&hash[..4])
 }
 
-/// Reads [`hex`] back.
+/// The inverse of [`hex`].
 pub(crate) fn unhex(text: &[u8]) -> Option<TokenHash> {
     let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
     let bytes = text.chunks(2).map(|pair| match pair {

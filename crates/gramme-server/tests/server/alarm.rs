@@ -1,4 +1,4 @@
-//! What a node says of a cluster that is not sound. The test plays the peer from which it learns that.
+//! Tests how a node reports an inconsistent cluster. The test acts as the peer that reveals the inconsistency.
 
 use crate::cluster::{Cluster, ONE, until};
 use bytes::{Buf, BytesMut};
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// Meets the first node as a stranger who knows the secret, and says this; the connection stays open.
+/// Connects to the first node as a non-member that knows the secret, and sends `body`. Returns the open connection.
 fn tells(cluster: &Cluster, file: &ClusterFile, body: Body) -> TcpStream {
     let mine = Hello {
         protocol_min: PROTOCOL_MIN,
@@ -65,7 +65,7 @@ fn tells(cluster: &Cluster, file: &ClusterFile, body: Body) -> TcpStream {
     socket
 }
 
-/// The layout that follows the first if its one member gets this weight, as if that member had chosen it.
+/// Returns the layout that follows `first` if its only member gets this weight, as if that member had committed it.
 fn chosen(first: &Layout, weight: u32) -> Link {
     let me = first.members()[0].id;
     let mut staged = Staged::new();

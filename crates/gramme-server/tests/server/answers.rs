@@ -1,4 +1,4 @@
-//! What the HTTP door tells people who try things with curl or a browser.
+//! Tests the HTTP door's responses to people who explore it with curl or a browser.
 
 use crate::cluster::{Cluster, ONE};
 
@@ -30,7 +30,7 @@ fn a_bucket_that_wants_a_context_says_how_a_new_key_is_made() {
     cluster.ask(0, "PUT", "/v1/kv/strict/new", &[("if-none-match", "*")], b"x").is(204);
 }
 
-/// Any page that a person opened could delete a bucket of their own cluster, with a form that sends itself.
+/// Guards against CSRF: otherwise any web page could delete a visitor's bucket with a self-submitting form.
 #[test]
 fn pages_of_other_sites_change_nothing() {
     let cluster = Cluster::start(&ONE);
@@ -45,7 +45,7 @@ fn pages_of_other_sites_change_nothing() {
     let read = cluster.ask(0, "GET", "/v1/kv/default/hits", &[("sec-fetch-site", "cross-site")], b"");
     assert_eq!(read.is(200).text(), "3", "a link may lead here");
 
-    // Over plain HTTP a browser sends only `Origin`. The tests' client asks for the host `test`.
+    // Over plain HTTP, a browser sends only `Origin`. The test client sends `Host: test`.
     let add =
         |headers: &[(&str, &str)]| cluster.ask(0, "POST", "/v1/kv/default/hits?add=1", headers, b"").status;
     for origin in ["http://other.example", "http://test.other.example", "null"] {
@@ -57,7 +57,7 @@ fn pages_of_other_sites_change_nothing() {
     }
 }
 
-/// The answer was 409 with all values, however often a client asked.
+/// `If-None-Match` also applies to the 409 response that lists the siblings.
 #[test]
 fn a_key_with_several_values_is_sent_once_to_a_client_that_has_them() {
     let cluster = Cluster::start(&ONE);

@@ -1,11 +1,11 @@
-//! New clusters of which not every machine has started.
+//! Tests of new clusters in which some members have not started.
 
 use crate::cluster::{Cluster, Prepared, Shape, THREE, bind_again, until};
 use crate::wire::{Redis, is_frozen};
 use gramme_server::settings::Settings;
 use serde_json::{Value, json};
 
-/// Two of three nodes run, and the third has never started; its settings are given back.
+/// Starts two of three nodes. Also returns the settings of the third, which has never started.
 fn two_of_three() -> (Cluster, Settings) {
     let mut prepared: Prepared = Cluster::prepare(&Shape { engine: "fjall", ..THREE }, |_| ());
     let (never_started, _) = prepared.sockets.pop().unwrap();
@@ -86,7 +86,7 @@ fn a_disk_that_is_lost_before_all_have_started_is_not_taken_for_a_new_one() {
     assert_eq!(cluster.get(0, "/v1/kv/b/k").is(200).text(), "x");
 }
 
-/// Scripts once had a check of their own, which refused them in the first moment of a new cluster, halfway through.
+/// In the first moments of a new cluster, a script must not be refused halfway through.
 #[test]
 fn a_script_that_counts_waits_for_the_formats_as_incr_does() {
     let (mut cluster, late) = two_of_three();

@@ -76,17 +76,17 @@ impl Families {
         registry.register("requests", "Client requests, by door, operation and outcome", f.requests.clone());
         registry.register(
             "request_duration_seconds",
-            "From a request's last byte to its answer's first, at the door",
+            "Time from the last byte of a request to the first byte of its response, at the door",
             f.durations.clone(),
         );
         registry.register(
             "coordinated_duration_seconds",
-            "From the start of a coordinated operation to its answer",
+            "Time from the start of a coordinated operation to its response",
             f.coordinated.clone(),
         );
         registry.register(
             "events",
-            "What the flows of the node met; see docs/http-operators.md",
+            "Internal events, by name; see docs/http-operators.md",
             f.events.clone(),
         );
         registry.register(
@@ -97,12 +97,12 @@ impl Families {
         registry.register("in_flight", "Client operations in flight", f.in_flight.clone());
         registry.register("hints", "Records kept for homes that missed them", f.hints.clone());
         registry.register("hints_handed_off", "Hints that all their homes have", f.handed_off.clone());
-        registry.register("hint_bytes", "What those records take", f.hint_bytes.clone());
-        registry.register("hint_stores", "Partitions of which hints are kept", f.hint_stores.clone());
-        registry.register("hint_oldest_seconds", "Since when the oldest hint is kept", f.hint_oldest.clone());
+        registry.register("hint_bytes", "Size of the stored hints", f.hint_bytes.clone());
+        registry.register("hint_stores", "Partitions with stored hints", f.hint_stores.clone());
+        registry.register("hint_oldest_seconds", "Age of the oldest hint", f.hint_oldest.clone());
         registry.register(
             "refilling_partitions",
-            "Partitions that lost something and are not yet refilled",
+            "Partitions that lost data and are not yet refilled",
             f.refilling.clone(),
         );
         registry.register(
@@ -112,51 +112,51 @@ impl Families {
         );
         registry.register(
             "unseen_known_milliseconds",
-            "For how long the longest known of those has been known to be missing",
+            "Longest time that an unseen write has been known to be missing",
             f.unseen_ms.clone(),
         );
         registry.register(
             "audit_oldest_seconds",
-            "Since the oldest of the last audits, one per home partition and other home of it, that found both the same",
+            "Longest time since the last matching audit, over all pairs of a home partition and another home",
             f.audit_oldest.clone(),
         );
         registry.register(
             "audits_missing",
-            "Home partitions, once per other home, that no audit has found the same since the start",
+            "Pairs of a home partition and another home with no matching audit since startup",
             f.audits_missing.clone(),
         );
         registry.register(
             "audits_different",
-            "Home partitions, once per other home, that the last audit left different",
+            "Pairs of a home partition and another home that still differed after their last audit",
             f.audits_different.clone(),
         );
         registry.register(
             "damaged_rows",
-            "Rows that cannot be read and wait to be mended or written again",
+            "Unreadable rows that are waiting to be repaired or rewritten",
             f.damaged.clone(),
         );
         registry.register("tombstones", "Deleted keys that this node still remembers", f.tombstones.clone());
-        registry.register("peers_connected", "Members to which a connection stands", f.connected.clone());
-        registry.register("inbox_events", "Messages of peers that wait for the shard", f.inbox.clone());
-        registry.register("outgoing_bytes", "Bytes that wait for peers' sockets", f.outgoing.clone());
+        registry.register("peers_connected", "Members with an open connection", f.connected.clone());
+        registry.register("inbox_events", "Peer messages queued for the shard", f.inbox.clone());
+        registry.register("outgoing_bytes", "Bytes queued for sending to peers", f.outgoing.clone());
         registry.register(
             "background_bytes",
-            "Bytes that background work was given slices for, by kind of work",
+            "Bytes granted to background work, by kind of work",
             f.slices.clone(),
         );
         registry.register(
             "background_budget_bytes_per_second",
-            "What the admission controller lets background work cause",
+            "Rate that the admission controller allows for background work",
             f.budget.clone(),
         );
         registry.register(
             "buffered_window_seconds",
-            "How long a crash could have taken back what was acknowledged from memory",
+            "How long buffered writes were acknowledged but not yet durable",
             f.buffered.clone(),
         );
         registry.register(
             "read_versions",
-            "Reads, by how many values they found that no write had replaced",
+            "Reads, by the number of siblings found",
             f.versions.clone(),
         );
         families

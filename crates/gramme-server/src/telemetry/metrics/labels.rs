@@ -1,4 +1,4 @@
-//! The labels of metrics: each is one of a few words, or the number of a shard.
+//! Metric labels. Each value is a shard number or comes from a small fixed set.
 
 use crate::net::Door;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
@@ -27,7 +27,7 @@ impl Door {
     }
 }
 
-/// A label value that is one of a few words.
+/// A label value from a small fixed set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Word(pub(super) &'static str);
 

@@ -1,5 +1,5 @@
-//! Metrics of the node as a whole: its process, its memory, its disk, its certificate, the members that it reaches, and whether
-//! clients should come to it. A figure that is not known is left out, since 0 would be a lie.
+//! Node-wide metrics: process, memory, disk, certificates, reachable members and readiness. Unknown values are omitted, because 0 would be
+//! misleading.
 
 use crate::config::tls::Term;
 use crate::telemetry::host_report::Disk;
@@ -18,13 +18,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(crate) struct Sample {
     pub(crate) disk: Option<Disk>,
     pub(crate) memory: Option<Memory>,
-    /// First the certificate of the node, then the one for clients alone.
+    /// The node's certificate, and then the client-facing one.
     pub(crate) certificates: Vec<Term>,
     /// Whether the node is ready, the number of members, and how many of them it reaches.
     pub(crate) cluster: Option<(bool, usize, usize)>,
 }
 
-/// See the module.
+/// Exports the latest [`Sample`], and the metrics of the process.
 #[derive(Debug)]
 pub(crate) struct Standing {
     start_ms: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
-    /// Begins without any figure except those of the process, which has just started.
+    /// Starts with an empty sample, and records the current time as the process's start time.
     pub(super) fn new() -> Arc<Standing> {
         Arc::new(Standing { start_ms: crate::os::clock::wall_ms(), seen: Mutex::default() })
     }
@@ -68,7 +68,7 @@ impl Collector for Standing {
         )?;
         gauge(
             "process_virtual_memory_bytes",
-            "Its address space.",
+            "Size of this process's address space.",
             status_bytes(&status, "VmSize:").map(whole),
         )?;
         gauge(
@@ -93,7 +93,7 @@ impl Collector for Standing {
         )?;
         gauge(
             "gramme_disk_free_bytes",
-            "What is free there for this process.",
+            "Space available to this process on that file system.",
             seen.disk.map(|disk| whole(disk.free_bytes)),
         )?;
         gauge(
@@ -127,12 +127,12 @@ impl Collector for Standing {
         };
         certificates(
             "gramme_certificate_remaining_seconds",
-            "Time until the TLS certificate in use ends; negative after that.",
+            "Time until the TLS certificate in use expires; negative after that.",
             &|term| whole(term.ends) - now,
         )?;
         certificates(
             "gramme_certificate_lifetime_seconds",
-            "Time from its beginning to its end.",
+            "Length of the TLS certificate's validity period.",
             &|term| whole(term.life),
         )?;
         let cpu = clock_gettime(ClockId::ProcessCPUTime);

@@ -1,8 +1,7 @@
-//! The two text formats of `/metrics`. Samples are the same in both; what describes them differs.
+//! The two text formats of `/metrics`. They have the same samples, but different metadata.
 //!
-//! * [OpenMetrics](https://prometheus.io/docs/specs/om/open_metrics_spec/), which Prometheus asks for;
-//! * the [older format](https://prometheus.io/docs/instrumenting/exposition_formats/), which every collector reads, and
-//!   which clients get that ask for neither.
+//! - [OpenMetrics](https://prometheus.io/docs/specs/om/open_metrics_spec/), which Prometheus requests.
+//! - The [older format](https://prometheus.io/docs/instrumenting/exposition_formats/), which every collector reads. It is the default.
 
 /// A format of `/metrics`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +34,7 @@ impl Format {
         }
     }
 
-    /// Turns OpenMetrics into this format.
+    /// Converts OpenMetrics text to this format.
     pub(super) fn of_open_metrics(self, text: String) -> String {
         match self {
             Format::OpenMetrics => text,
@@ -44,15 +43,15 @@ impl Format {
     }
 }
 
-/// Describes each metric by the name of its samples. In OpenMetrics that of a counter lacks `_total`, and that of an info
-/// `_info`, a type that the older format does not have.
+/// Converts to the older format, whose metadata uses the full sample name. OpenMetrics omits `_total` from counters and `_info` from infos.
+/// The older format has no info type, so infos become gauges.
 fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut help = None;
     for line in text.lines() {
         let mut words = line.splitn(4, ' ');
         match (words.next(), words.next(), words.next(), words.next()) {
-            // The help stands before the type, and the name is known only with the type.
+            // HELP comes before TYPE, but the full name depends on the type.
             (Some("#"), Some("HELP"), Some(_), text) => help = Some(text.unwrap_or_default()),
             (Some("#"), Some("TYPE"), Some(name), Some(kind)) => {
                 let (ending, kind) = match kind {
