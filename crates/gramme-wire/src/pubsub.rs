@@ -1,7 +1,7 @@
-//! What nodes tell each other for Redis clients: what is published on channels, which elements are on their way to a client, and
-//! which scripts are loaded. Byte table: `docs/format/wire.md`.
+//! Messages that nodes exchange on behalf of Redis clients: pub/sub, delivery of blocking pops, and the script cache. Byte table:
+//! `docs/format/wire.md`.
 //!
-//! These frames have a kind of their own. A node of a release that does not know the kind skips them.
+//! They have their own frame kind, which older releases skip.
 
 use crate::frame::{Kind, WireError};
 use crate::hello::{COMMANDS, PUBSUB};
@@ -17,35 +17,35 @@ pub enum Subject {
     Channel = 0,
     /// All channels whose names match a pattern: PSUBSCRIBE.
     Pattern = 1,
-    /// A channel of a cluster's slot: SSUBSCRIBE and SPUBLISH.
+    /// A shard channel of Redis Cluster: SSUBSCRIBE and SPUBLISH.
     ShardChannel = 2,
 }
 
-/// One frame for Redis clients. An answer repeats the number of its question.
+/// One such message. A reply echoes the `number` of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PubSub {
-    /// A client has published a message. The receiver hands it to its own subscribers, and answers `Received`.
+    /// A client has published a message. The receiver delivers it to its own subscribers, and replies `Received`.
     Publish { number: u64, subject: Subject, channel: Bytes, message: Bytes },
     /// How many clients got the message.
     Received { number: u64, clients: u64 },
-    /// A client wants to know how many clients have subscribed to these names. The answer is `Subscribed`.
+    /// Requests the subscriber counts of these names. The reply is `Subscribed`.
     Count { number: u64, subject: Subject, names: Vec<Bytes> },
-    /// A client wants the names that match a pattern and have subscribers. The answer is `Subscribed`.
+    /// Requests the names that match a pattern and have subscribers. The reply is `Subscribed`.
     List { number: u64, subject: Subject, pattern: Bytes },
     /// Names, each with its number of subscribers.
     Subscribed { number: u64, names: Vec<(Bytes, u64)> },
-    /// The sender takes these elements, each a name and a value, out of a collection for a client that has waited for them. The
-    /// receiver puts them back unless it gets `Delivered` in time.
+    /// The sender is popping these elements (name and value) for a blocked client. The receiver restores them unless it gets `Delivered` in
+    /// time.
     Taken { number: u64, key: Key, kind: collection::Kind, elements: Vec<(Bytes, Bytes)> },
-    /// Nothing is left to put back.
+    /// Cancels a `Taken`: there is nothing to restore.
     Delivered { number: u64 },
-    /// A client has sent SCRIPT LOAD. The answer is `Received`.
+    /// A client has sent SCRIPT LOAD. The reply is `Received`.
     LoadScript { number: u64, source: Bytes },
-    /// A client has sent SCRIPT FLUSH. The answer is `Received`.
+    /// A client has sent SCRIPT FLUSH. The reply is `Received`.
     FlushScripts { number: u64 },
-    /// The sender lacks the scripts with these names. The answer is `Scripts`.
+    /// Requests scripts that the sender lacks. The reply is `Scripts`.
     FindScripts { number: u64, names: Vec<Bytes> },
-    /// The texts of some of them.
+    /// The sources of some of the requested scripts.
     Scripts { number: u64, sources: Vec<Bytes> },
     /// If the receiver's loaded scripts have another digest, it sends a `LoadScript` for each.
     CompareScripts { number: u64, digest: u64 },
@@ -64,7 +64,7 @@ impl PubSub {
         }
     }
 
-    /// Appends the whole frame; large values are shared. `Err(TooLarge)` appends nothing.
+    /// Appends the message as one frame, sharing large values. `Err(TooLarge)` appends nothing.
     pub fn queue(&self, out: &mut Outgoing) -> Result<(), WireError> {
         out.put_frame(Kind::PubSub, |w| self.write(w))
     }

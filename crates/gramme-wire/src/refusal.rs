@@ -1,8 +1,7 @@
-//! Why a node refuses a connection with a peer. The refusing node sends the reason once, before it closes the
-//! connection, in a sentence for the logs of both nodes.
+//! Why a node refuses a peer's connection. The refusing node sends the reason once before it closes the connection, so that both nodes can
+//! log it.
 //!
-//! The refusal contains the sentence itself, so that an older node which does not know the reason can still log what to
-//! do.
+//! A refusal includes its message text, so that an older node that does not know the reason can still log what to do.
 
 use crate::frame::Kind;
 use crate::hello::{EXTENDS, append};
@@ -21,7 +20,7 @@ pub enum Refusal {
         /// The cluster of the other side.
         theirs: ClusterId,
     },
-    /// A node has called itself.
+    /// A node has dialed itself.
     Yourself,
     /// Two processes run under one node id.
     DuplicateIdentity(NodeId),
@@ -36,16 +35,16 @@ pub enum Refusal {
     Features(u64),
     /// The other side does not know the cluster's secret.
     BadProof,
-    /// The member that answered is not the one that was called.
+    /// The member that responded is not the one that was dialed.
     OtherNode {
-        /// The member that was called.
+        /// The member that was dialed.
         expected: NodeId,
-        /// The member that answered.
+        /// The member that responded.
         found: NodeId,
     },
     /// The other side was removed from the cluster, and has nothing left to hand over.
     Removed(NodeId),
-    /// A reason that only newer releases know; carries its sentence.
+    /// A reason that only newer releases know; carries its message.
     Unknown(String),
 }
 

@@ -1,7 +1,7 @@
-//! The server side of the Redis protocol: [`Parser`] reads commands and [`Replies`] writes answers, in RESP2 and
-//! RESP3, pipelined and inline. Behaviour and error texts are those of Redis 7.2, since clients have learned them.
+//! The server side of the Redis protocol: [`Parser`] reads commands and [`Replies`] writes replies, in RESP2 and RESP3, pipelined and
+//! inline. Behaviour and error texts match Redis 7.2, since clients depend on them.
 //!
-//! This module does not know any command: an argument is bytes.
+//! This module knows no commands: an argument is just bytes.
 
 mod double;
 mod inline;
@@ -21,29 +21,29 @@ use std::fmt;
 /// the server closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
-    /// The count of arguments is no number, or too large.
+    /// The argument count is not a number, or is too large.
     MultibulkLength,
-    /// The client sends more arguments than it may before it has authenticated.
+    /// An unauthenticated client sent too many arguments.
     UnauthenticatedMultibulkLength,
     /// The line with the count of arguments is too long.
     MultibulkLine,
-    /// The length of an argument is no number.
+    /// An argument's length is not a number.
     BulkLength,
-    /// An argument has so many bytes, which is more than any value may have.
+    /// An argument is larger than any value may be; carries its length.
     BulkTooLarge(u64),
-    /// The client sends a longer argument than it may before it has authenticated.
+    /// An unauthenticated client sent too long an argument.
     UnauthenticatedBulkLength,
     /// The line with the length of an argument is too long.
     BulkLine,
-    /// This byte stands where an argument should begin.
+    /// Found this byte instead of the `$` that starts an argument.
     ExpectedBulk(u8),
     /// The line of an inline command is too long.
     InlineLine,
-    /// An inline command does not close a quote, or has no blank after a closing quote.
+    /// An inline command does not close a quote, or has no whitespace after a closing quote.
     UnbalancedQuotes,
     /// All arguments of a command together are too large.
     CommandBytes,
-    /// The command has more than so many bytes, for which the node has too little memory.
+    /// The command is too large for the node's memory limit; carries the most bytes allowed.
     Unaffordable(usize),
 }
 

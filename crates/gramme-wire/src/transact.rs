@@ -7,8 +7,8 @@
 //!      ◀── Ran ──          ◀ Committed ─
 //! ```
 //!
-//! Each message goes one way, from a shard to a shard, and any of them may be lost, doubled or overtaken. Two shards of one process
-//! use the same messages.
+//! Each message is one-way, from shard to shard, and may be lost, duplicated or reordered. Shards of the same process use the same
+//! messages.
 
 mod receipt;
 mod run;
@@ -28,23 +28,23 @@ use std::sync::Arc;
 pub enum Transact {
     /// A door asks an executor to run commands.
     Run {
-        /// The door's number for them.
+        /// The door's id for the run.
         id: u64,
-        /// The name of the queue in which they wait; `None` for that of the door's own shard.
+        /// The name of the queue to wait in; `None` for the queue of the door's own shard.
         queue: Option<Key>,
         run: Arc<Run>,
     },
-    /// An executor asks a door for the right to commit some of its runs.
+    /// An executor asks a door for permission to commit some of its runs.
     Claim { round: u64, claims: Vec<Claim> },
-    /// The door's answer: for each ticket, whether its claim is granted.
+    /// The door's reply: for each ticket, whether its claim is granted.
     Claimed { round: u64, tickets: Vec<(u64, bool)> },
-    /// An executor's last word on a run. If nothing was applied, the claim under this ticket ends.
+    /// The final result of a run. If nothing was applied, this also releases the ticket's claim.
     Ran { id: u64, ticket: u64, result: Result<Ran, Box<Failure>> },
-    /// An executor asks a primary for locks, and for the values under them.
+    /// An executor asks a primary for the locks and values of some keys.
     Lock(Lock),
-    /// The executor holds these locks.
+    /// The primary has granted these locks.
     Granted(Granted),
-    /// The round still waits for its locks. Slow rounds hold these keys, if any.
+    /// The round is still waiting for its locks. `keys` lists those that slow rounds hold, if any.
     Blocked { owner: Owner, keys: Vec<Key> },
     /// The receiver of `Lock` is not the primary of these keys.
     Moved {
@@ -55,34 +55,34 @@ pub enum Transact {
     },
     /// A primary asks a round to release its locks, for an older round or for the next primary.
     Wound { owner: Owner },
-    /// A primary asks about locks that have been held for long. If the round has ended, its executor sends `Release`.
+    /// A primary asks about locks that have been held for a long time. If the round has ended, its executor sends `Release`.
     Inquire { owner: Owner },
-    /// Ends all locks and requests of a round at the receiving shard.
+    /// Releases all of a round's locks and pending requests at the receiving shard.
     Release { owner: Owner },
-    /// Has primaries store the changes of a round.
+    /// An executor asks primaries to store a round's changes.
     Commit(Commit),
     /// For each changed key, whether W nodes have it. Without keys it says that the batch in `Commit` is durable.
     Committed { owner: Owner, results: Vec<(Key, Result<Receipt, Box<Failure>>)> },
-    /// A home starts terms. It repeats this until each member in reach has answered for each partition.
+    /// A home starts new terms. It resends this until every reachable member has replied for every partition.
     Recover(Recover),
-    /// A member's answer.
+    /// A member's reply to `Recover`.
     Recovered {
         /// The member's hybrid logical clock.
         clock: Stamp,
         /// For each partition the highest term that the member knows, and what it has seen if it is a home.
         terms: Vec<(PartitionId, Term, Option<Seen>)>,
     },
-    /// A large command is about to keep some nodes busy. For so long, silence does not make a node unreachable.
+    /// A large command is about to keep some nodes busy. For `ms` milliseconds, silence does not count as being unreachable.
     Busy { ms: u32 },
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Claim {
-    /// The door's number for the run.
+    /// The door's id for the run.
     pub id: u64,
-    /// The executor's number for this arrival of the run.
+    /// The executor's id for this arrival of the run.
     pub ticket: u64,
-    /// What a blocking command is about to take. The door has it guarded before it answers.
+    /// What a blocking command is about to pop. The door has a second node guard it before replying.
     pub taken: Option<Taken>,
 }
 
@@ -93,15 +93,15 @@ pub struct Lock {
     /// Whether the round runs on a thread of its own, and may keep its locks for seconds.
     pub is_slow: bool,
     pub insist: Insist,
-    /// R and W; `None` leaves them to the bucket.
+    /// R and W; `None` uses the bucket's default.
     pub r: Option<Level>,
     pub w: Option<Level>,
-    /// How many bytes the values may have together.
+    /// The limit on the total size of the values.
     pub bytes_max: u64,
     pub keys: Vec<Wanted>,
 }
 
-/// Whether a node that is not the first home in its reach becomes the primary all the same.
+/// Whether a node becomes the primary even though it is not the first home that it can reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Insist {
     No,
@@ -116,7 +116,7 @@ pub struct Wanted {
     pub read: Read,
     /// The checksum of a state of a large collection that the executor has.
     pub base: Option<u64>,
-    /// What the executor's node holds of the key as one of its homes, which spares the primary a check.
+    /// The key's latest write at the executor's node, if that is a home. It saves the primary a `Check`.
     pub latest: Latest,
 }
 
@@ -125,7 +125,7 @@ pub struct Wanted {
 pub enum Read {
     /// Nothing, since it only overwrites the key.
     Nothing,
-    /// All but the bytes of a string.
+    /// Everything except the bytes of a string.
     Presence,
     Value,
 }
@@ -133,21 +133,21 @@ pub enum Read {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Granted {
     pub owner: Owner,
-    /// The primary's hybrid logical clock, and the time at which it looked at the values.
+    /// The primary's hybrid logical clock, and the time at which it read the values.
     pub clock: Stamp,
     pub now_ms: u64,
-    /// The batch of the primary's store that must be durable before a reply shows these values; 0 if they are.
+    /// The batch of the primary's store that must be durable before a reply exposes these values; 0 if they already are durable.
     pub batch: u64,
     /// Whether the values have more bytes than the round may read. Then `grants` lacks some keys.
     pub is_too_large: bool,
     pub grants: Vec<(Key, Result<Grant, Box<Failure>>)>,
 }
 
-/// What a key holds, by the primary and a quorum of its homes.
+/// A key's state, according to the primary and a quorum of its homes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Grant {
     pub read: Read,
-    /// The value that the key shows. From another node, a large collection comes as its summary.
+    /// The key's visible value. Between nodes, a large collection is sent as its summary.
     pub value: Option<Sibling>,
     /// How such a collection differs from the state that the executor has.
     pub changes: Bytes,
@@ -161,7 +161,7 @@ pub struct Grant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
     All,
-    /// Those that need more room.
+    /// Changes that need more memory or disk space.
     Growth,
     Additions,
 }
@@ -174,9 +174,10 @@ pub struct Commit {
     pub now_ms: u64,
     /// The changes for the receiver, and those that it keeps in case the executor is lost.
     pub changes: Vec<Arc<Change>>,
-    /// `None` for the first sending: then a receiver stores the changes that name it as their primary. Otherwise it stores all.
+    /// `None` on the first attempt, when a receiver stores only the changes that name it as their primary. On a resend it stores all of
+    /// them.
     pub again: Option<Insist>,
-    /// Whether the round's other locks at this shard end with this message.
+    /// Whether this message also releases the round's other locks at this shard.
     pub is_last: bool,
     /// A batch of the receiver's store that the round waits for; 0 for none.
     pub batch: u64,
@@ -197,18 +198,18 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Recover {
     pub terms: Vec<(PartitionId, Term)>,
-    /// The members that the sender goes on without.
+    /// The members that the sender considers lost, and continues without.
     pub lost: Vec<NodeId>,
-    /// Whether the receiver answers only once it has lost them too.
+    /// Whether the receiver delays its reply until it considers them lost too.
     pub waits_for_lost: bool,
 }
 
-/// What a home holds of a key, as it answers a primary's check.
+/// A home's latest write of a key, in reply to a primary's `Check`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Latest {
     Nothing,
     /// One sibling, with this dot.
     Write(gramme_core::Dot),
-    /// The home cannot tell at once, so the primary must read the key.
+    /// The home cannot say immediately, so the primary must read the key.
     Unknown,
 }

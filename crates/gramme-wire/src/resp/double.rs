@@ -1,6 +1,6 @@
 //! Formats floating-point numbers as Redis does.
 
-/// Returns the shortest text that is read back as the same number, as Redis 7.2 lays it out.
+/// Returns the shortest text that parses back to the same number, in the format of Redis 7.2.
 pub fn double_text(number: f64) -> String {
     if number == 0.0 || number.fract() == 0.0 && number.abs() <= WHOLE_MAX {
         return (number as i64).to_string();
@@ -26,5 +26,5 @@ pub fn double_text(number: f64) -> String {
     }
 }
 
-/// Up to here Redis prints whole numbers with all their digits.
+/// Up to this value, Redis prints integers with all their digits.
 const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;

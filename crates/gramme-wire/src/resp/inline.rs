@@ -1,5 +1,5 @@
-//! Reads commands as people type them into `nc`: words separated by blanks, in quotes where necessary. The rules are
-//! those of Redis's `sdssplitargs`.
+//! Parses inline commands, as typed into `nc`: words separated by whitespace, and quoted where necessary. The rules are those of Redis's
+//! `sdssplitargs`.
 
 use bytes::Bytes;
 

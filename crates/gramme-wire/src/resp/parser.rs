@@ -1,7 +1,7 @@
-//! Takes commands off a buffer that grows at its end: arrays of bulk strings, or inline commands.
+//! An incremental parser for Redis commands: arrays of bulk strings, or inline commands.
 //!
-//! Invariant: the same bytes give the same commands and the same error, however the network cuts them. The parser
-//! looks at each byte once: a value of 16 MiB that arrives in small pieces costs one comparison per piece.
+//! Invariant: the same bytes give the same commands and the same error, however the network splits them. The parser never rescans input: a
+//! 16 MiB value that arrives in small pieces costs one comparison per piece.
 //!
 //! Arguments are slices of the buffer. Only the arguments of inline commands, which people type, are copied.
 
@@ -11,17 +11,17 @@ use gramme_core::limits::{
     RESP_ARGS_MAX, RESP_BULK_BYTES_MAX, RESP_COMMAND_BYTES_MAX, RESP_INLINE_BYTES_MAX,
 };
 
-/// The parser of one connection; see the module.
+/// The parser state of one connection.
 #[derive(Debug, Default)]
 pub struct Parser {
     stranger: bool,
-    /// The most bytes of a command for which the node has memory, if that is a limit.
+    /// The largest command that the node's memory limit allows, if there is one.
     affordable_bytes: Option<usize>,
-    /// How far into the buffer the parser has understood the present command; 0 between commands.
+    /// How many bytes of the current command have been parsed; 0 between commands.
     at: usize,
     /// How many bytes after `at` the parser has searched for a line end.
     searched: usize,
-    /// How many arguments the present command still lacks; 0 between commands.
+    /// How many arguments of the current command are still missing; 0 between commands.
     lacking: usize,
     /// The announced length of the argument at `at`.
     bulk_len: Option<usize>,
@@ -40,14 +40,14 @@ impl Parser {
         self.stranger = stranger;
     }
 
-    /// Lowers the limit of a command's bytes, for a node with little memory.
+    /// Lowers the size limit for commands, for a node with little memory.
     pub fn set_affordable_bytes(&mut self, bytes: usize) {
         self.affordable_bytes = Some(bytes);
     }
 
-    /// Takes the next whole command off the front of `buf`; returns `None` until more bytes have arrived. The caller
-    /// may only append to `buf`. A command has at least one argument; empty ones are skipped. After an error the
-    /// parser does not know where the next command begins: the caller must answer the error and close the connection.
+    /// Takes the next complete command off the front of `buf`, or returns `None` if more bytes are needed. The caller may only append to
+    /// `buf`. A command has at least one argument; empty ones are skipped. After an error the parser cannot find the next command, so the
+    /// caller must send the error and close the connection.
     pub fn next(&mut self, buf: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         loop {
             if self.lacking == 0 {
@@ -72,13 +72,13 @@ impl Parser {
         }
     }
 
-    /// Returns how many bytes of the present argument have not arrived, so that the caller can make room for them; 0
-    /// between arguments.
+    /// Returns how many bytes of the current argument are still missing, so that the caller can reserve space for them. Returns 0 between
+    /// arguments.
     pub fn missing(&self, buf: &BytesMut) -> usize {
         self.bulk_len.map_or(0, |len| (self.at + len + 2).saturating_sub(buf.len()))
     }
 
-    /// Returns the count of arguments once the whole line with it has arrived; 0 for an empty command.
+    /// Returns the argument count once its line is complete; 0 for an empty command.
     fn begin(&mut self, buf: &BytesMut) -> Result<Option<usize>, ProtocolError> {
         let Some(line) = self.line(buf, ProtocolError::MultibulkLine)? else { return Ok(None) };
         let count = number(&line[1..]).ok_or(ProtocolError::MultibulkLength)?;
@@ -91,7 +91,7 @@ impl Parser {
         Ok(Some(usize::try_from(count).unwrap_or(0)))
     }
 
-    /// Takes arguments until none is lacking (returns `true`) or the buffer ends (`false`).
+    /// Reads arguments until the command is complete (`true`) or the buffer ends (`false`).
     fn fill(&mut self, buf: &BytesMut) -> Result<bool, ProtocolError> {
         while self.lacking > 0 {
             let len = match self.bulk_len {
@@ -101,7 +101,7 @@ impl Parser {
                     None => return Ok(false),
                 },
             };
-            // The parser skips the two bytes after an argument without looking at them, as Redis does.
+            // Like Redis, skip the two bytes after an argument without checking them.
             if buf.len() < self.at + len + 2 {
                 return Ok(false);
             }
@@ -113,10 +113,10 @@ impl Parser {
         Ok(true)
     }
 
-    /// Returns the length of the next argument once the whole line with it has arrived.
+    /// Returns the length of the next argument once its line is complete.
     fn bulk(&mut self, buf: &BytesMut) -> Result<Option<usize>, ProtocolError> {
         let Some(line) = self.line(buf, ProtocolError::BulkLine)? else { return Ok(None) };
-        // If the line is empty, the error shows its line end, which stands where the `$` should be.
+        // For an empty line, the error shows the CR that is in place of the `$`.
         let first = line.first().copied().unwrap_or(b'\r');
         if first != b'$' {
             return Err(ProtocolError::ExpectedBulk(first));
@@ -136,7 +136,7 @@ impl Parser {
         }
     }
 
-    /// Returns the line at `at` without its CRLF once all of it has arrived, and moves `at` behind it.
+    /// Returns the line at `at` without its CRLF once it is complete, and advances `at` past it.
     fn line<'b>(
         &mut self,
         buf: &'b BytesMut,
@@ -160,7 +160,7 @@ impl Parser {
         Ok(Some(&buf[start..start + len]))
     }
 
-    /// Returns an inline command once its whole line has arrived; an empty line has no arguments.
+    /// Returns an inline command once its line is complete. An empty line has no arguments.
     fn inline(&mut self, buf: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let Some(len) = buf[self.searched..].iter().position(|&b| b == b'\n').map(|at| self.searched + at)
         else {
@@ -188,7 +188,7 @@ impl Parser {
     }
 }
 
-/// Reads a decimal number as Redis does: no blanks, no plus sign, no leading zeros.
+/// Parses a decimal integer as Redis does: no whitespace, no plus sign, no leading zeros.
 fn number(digits: &[u8]) -> Option<i64> {
     let (negative, digits) = match digits {
         [b'-', rest @ ..] => (true, rest),
@@ -212,7 +212,7 @@ fn number(digits: &[u8]) -> Option<i64> {
 /// What a client may send before AUTH, as in Redis.
 const STRANGER_ARGS_MAX: i64 = 10;
 const STRANGER_BULK_BYTES_MAX: i64 = 16 << 10;
-/// How many argument positions a parser keeps room for between commands.
+/// The capacity that `args` keeps between commands.
 const IDLE_ARGS_MAX: usize = 1024;
 
 #[cfg(test)]

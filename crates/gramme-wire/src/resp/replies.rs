@@ -1,5 +1,4 @@
-//! Writes answers in the protocol version that the client chose with HELLO. If RESP2 has no type for an answer, the
-//! client gets the type that Redis uses there.
+//! Encodes replies in the protocol version that the client chose with HELLO. Types that RESP2 lacks are downgraded as in Redis.
 
 use crate::outgoing::Outgoing;
 use bytes::Bytes;
@@ -24,7 +23,7 @@ impl Version {
     }
 }
 
-/// Appends answers to the bytes that wait for one client.
+/// Appends replies to one client's output queue.
 #[derive(Debug)]
 pub struct Replies<'a> {
     version: Version,
@@ -32,7 +31,7 @@ pub struct Replies<'a> {
 }
 
 impl<'a> Replies<'a> {
-    /// Returns a writer of answers in this version. It appends them to what already waits in `out`.
+    /// Returns a writer that appends replies to `out`, in this protocol version.
     pub fn new(version: Version, out: &'a mut Outgoing) -> Replies<'a> {
         Replies { version, out }
     }
@@ -46,17 +45,17 @@ impl<'a> Replies<'a> {
         self.out.put_slice(b"+OK\r\n");
     }
 
-    /// Appends a short text. Line ends in it become blanks.
+    /// Appends a simple string. Line breaks become spaces.
     pub fn simple(&mut self, text: &str) {
         self.text_line(b'+', text);
     }
 
-    /// Appends an error. The text begins with its code, as in `ERR syntax error`. Line ends in it become blanks.
+    /// Appends an error. The text starts with its code, as in `ERR syntax error`. Line breaks become spaces.
     pub fn error(&mut self, text: &str) {
         self.text_line(b'-', text);
     }
 
-    /// Appends a whole number.
+    /// Appends an integer.
     pub fn integer(&mut self, value: i64) {
         self.number_line(b':', value);
     }
@@ -75,22 +74,22 @@ impl<'a> Replies<'a> {
         self.out.put_slice(b"\r\n");
     }
 
-    /// Appends the answer "no value".
+    /// Appends a null in place of a value.
     pub fn null(&mut self) {
         self.by_version(b"$-1\r\n", b"_\r\n");
     }
 
-    /// Appends the answer "no array".
+    /// Appends a null in place of an array.
     pub fn null_array(&mut self) {
         self.by_version(b"*-1\r\n", b"_\r\n");
     }
 
-    /// Begins an array of so many answers, which follow.
+    /// Starts an array of `len` elements.
     pub fn array(&mut self, len: usize) {
         self.number_line(b'*', len as i64);
     }
 
-    /// Begins a map of so many names and values, which follow in turn; in RESP2 an array of both.
+    /// Starts a map of `pairs` entries, whose keys and values follow alternately. In RESP2 it is a flat array.
     pub fn map(&mut self, pairs: usize) {
         match self.version {
             Version::Resp2 => self.array(2 * pairs),
@@ -98,7 +97,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Begins a set of so many answers, which follow; in RESP2 an array.
+    /// Starts a set of `len` elements; in RESP2 an array.
     pub fn set(&mut self, len: usize) {
         match self.version {
             Version::Resp2 => self.array(len),
@@ -106,7 +105,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Appends a number that may have a fraction, as this text; in RESP2 a bulk string.
+    /// Appends an already formatted double; in RESP2 a bulk string.
     pub fn double(&mut self, text: &str) {
         match self.version {
             Version::Resp2 => self.bulk(text.as_bytes()),
@@ -114,7 +113,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Begins a message that the client did not ask for, in so many parts, which follow; in RESP2 an array.
+    /// Starts a push message of `len` elements; in RESP2 an array.
     pub fn push(&mut self, len: usize) {
         match self.version {
             Version::Resp2 => self.array(len),
@@ -122,7 +121,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Appends yes or no; in RESP2 1 or 0.
+    /// Appends a boolean; in RESP2 1 or 0.
     pub fn boolean(&mut self, value: bool) {
         match (self.version, value) {
             (Version::Resp2, _) => self.integer(value.into()),
@@ -131,12 +130,12 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Appends text for people, such as the answer to INFO: a verbatim string, or a bulk string in RESP2.
+    /// Appends human-readable text, such as the reply to INFO: a verbatim string, or a bulk string in RESP2.
     pub fn verbatim(&mut self, text: &str) {
         self.verbatim_as(b"txt:", text.as_bytes());
     }
 
-    /// The same in any format, which has three letters and a colon.
+    /// Appends a verbatim string with the given format: three letters and a colon.
     pub fn verbatim_as(&mut self, format: &[u8], text: &[u8]) {
         match self.version {
             Version::Resp2 => self.bulk(text),
@@ -174,8 +173,8 @@ impl<'a> Replies<'a> {
         self.out.put_slice(b"\r\n");
     }
 
-    /// Appends `kind`, the number and CRLF. This is fast, since every answer has such a line: it writes the digits from
-    /// the last to the first into one small array, and copies that once.
+    /// Appends `kind`, the number and CRLF. Most replies have such a line, so it must be fast: the digits are written backwards into a
+    /// small array, which is copied once.
     fn number_line(&mut self, kind: u8, value: i64) {
         let mut line = [0; LINE_BYTES];
         let mut at = LINE_BYTES - 2;

@@ -14,31 +14,31 @@ pub enum Reply {
     NoArray,
     Integer(i64),
     Boolean(bool),
-    /// A number that may have a fraction, or be infinite.
+    /// A floating-point number, which may be infinite.
     Double(f64),
     Simple(&'static str),
-    /// What a script gives for a state, such as OK.
+    /// A status reply from a script, such as OK.
     Status(String),
     Value(Bytes),
     Text(String),
-    /// A text that a client may show to people unchanged.
+    /// Human-readable text, which a client may display unchanged.
     Verbatim(String),
-    /// The same from a script: three letters for the format, a colon, and any bytes.
+    /// A verbatim string from a script: three letters for the format, a colon, and any bytes.
     VerbatimWithFormat(Bytes),
     /// The digits of an integer of any size.
     BigNumber(String),
     Array(Vec<Reply>),
     Set(Vec<Reply>),
     Map(Vec<(Reply, Reply)>),
-    /// Members with their scores, or fields with their values. In RESP2 they follow each other in one array.
+    /// Members with their scores, or fields with their values. In RESP2 they form one flat array.
     Pairs(Vec<(Reply, Reply)>),
-    /// Keys with what was found in each. In RESP2 each has an array of its own.
+    /// Keys, each with its result. In RESP2 each pair is a nested array.
     ByKey(Vec<(Reply, Reply)>),
-    /// A message that RESP3 keeps apart from answers, such as a confirmed subscription.
+    /// A RESP3 push message, such as the confirmation of a subscription.
     Push(Vec<Reply>),
-    /// Several answers to one command, one after another.
+    /// Several consecutive replies to one command.
     Several(Vec<Reply>),
-    /// An answer with its own label for the metrics.
+    /// A reply with an explicit label for the metrics.
     Counted(RequestResult, Box<Reply>),
     /// An error, whose text begins with its code.
     Error(String),
@@ -48,7 +48,7 @@ pub enum Reply {
     Failed(Box<Failure>),
 }
 
-/// The ways in which a door answers.
+/// How a request ended, as a label for a door's metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RequestResult {
     Ok,
@@ -59,7 +59,7 @@ pub enum RequestResult {
     Refused,
     /// The cluster could not carry out the request. Nothing was changed.
     NotApplied,
-    /// The cluster could not complete the write, and a part of it may exist.
+    /// The cluster could not complete the write, which may or may not have been applied.
     MaybeApplied,
 }
 
@@ -85,7 +85,7 @@ impl Reply {
         Reply::Array(values.into_iter().map(Reply::Value).collect())
     }
 
-    /// Returns the bytes that the reply counts for against the limits of replies.
+    /// Returns the size that counts against the reply limits.
     pub fn size(&self) -> usize {
         let content = match self {
             Reply::Value(value) | Reply::VerbatimWithFormat(value) => value.len(),
@@ -107,7 +107,7 @@ impl Reply {
         REPLY_ELEMENT_BYTES + content
     }
 
-    /// Encodes the answer and appends it to the replies.
+    /// Encodes this reply and appends it to `replies`.
     pub fn write(&self, replies: &mut Replies<'_>) {
         match self {
             Reply::Ok => replies.ok(),
@@ -189,8 +189,8 @@ fn write_pairs(pairs: &[(Reply, Reply)], are_apart: bool, replies: &mut Replies<
     }
 }
 
-/// Returns the text of an error. Clients repeat a command by themselves when they read `TRYAGAIN`. So the text begins
-/// with this code only if nothing was changed and a later attempt may succeed.
+/// Formats a failure as a Redis error. Clients retry automatically on `TRYAGAIN`, so that code is used only if nothing was changed and a
+/// later attempt may succeed.
 fn failed_text(failure: &Failure) -> String {
     let again = failure.outcome == Outcome::NotApplied && failure.reason.retryable();
     let code = match failure.reason {

@@ -1,4 +1,5 @@
-//! Which writes a client has made, and how many nodes have confirmed them. WAIT asks the homes about the rest.
+//! Receipts for WAIT: which writes a client has made, and how many nodes have confirmed them. WAIT asks the homes for the missing
+//! confirmations.
 
 use crate::Done;
 use gramme_core::{Incarnation, PartitionId};

@@ -1,4 +1,4 @@
-//! The commands that a door hands to an executor at once, and their replies.
+//! A run, which is what a door submits to an executor as one unit, and its replies.
 
 use super::Receipt;
 use crate::resp::Reply;
@@ -9,27 +9,27 @@ use gramme_core::collection::Kind;
 use gramme_core::gossip::level::LEVEL;
 use gramme_core::limits::DRAFT_BYTES_MAX;
 
-/// A command, a MULTI block, or neighbours in a pipeline.
+/// A command, a MULTI block, or consecutive commands of a pipeline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Run {
     pub commands: Vec<Command>,
-    /// Whether the commands are all or nothing. Otherwise each succeeds or fails for itself.
+    /// Whether the commands are atomic. Otherwise each succeeds or fails separately.
     pub is_multi: bool,
     pub watched: Vec<Watched>,
-    /// R and W; `None` leaves them to the bucket.
+    /// R and W; `None` uses the bucket's default.
     pub r: Option<Level>,
     pub w: Option<Level>,
-    /// The seed of the commands' random choices. The door draws it.
+    /// The seed for the commands' random choices, chosen by the door.
     pub seed: u64,
-    /// How many bytes the replies may have, and the writes.
+    /// The size limit for the replies, and for the writes.
     pub buffer_bytes_max: u64,
     /// The size of the replies that the transaction has from other commands.
     pub replied_bytes: u64,
-    /// Whether the client waits for what the only command takes, so that the door must guard it.
+    /// Whether the only command is a blocking pop, whose elements the door must guard.
     pub is_blocking: bool,
-    /// Whether the client wants to know the steps.
+    /// Whether the client wants a trace of the steps.
     pub explain: bool,
-    /// The level of formats that the cluster uses, as far as the door knows.
+    /// The cluster's format level, as far as the door knows.
     pub level: u32,
 }
 
@@ -44,7 +44,7 @@ pub struct Command {
     pub script: Option<Bytes>,
     /// Whether a script may use only the keys that it declares.
     pub declared_only: bool,
-    /// Whether a script may publish on any channel. Otherwise it may on none.
+    /// Whether a script may publish. This covers all channels or none.
     pub may_publish: bool,
     /// The door's replies to a script's queries, such as SCAN.
     pub query_replies: Vec<(Bytes, Reply)>,
@@ -84,7 +84,7 @@ pub enum End {
     NeedsQuery(u32, Bytes),
 }
 
-/// Elements that leave a collection for a client that has waited for them, each with its name and its value.
+/// The elements (name and value) that are popped from a collection for a blocked client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Taken {
     pub key: Key,

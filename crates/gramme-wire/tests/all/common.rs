@@ -1,4 +1,4 @@
-//! What the tests of this crate share: values of every kind, cuts of a stream, golden files.
+//! Shared test code: sample messages, splitting of streams, and golden files.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 mod any;
@@ -14,7 +14,7 @@ pub(crate) use rounds::{commit, one_of_each_for_rounds, ran};
 use bytes::BytesMut;
 use gramme_wire::Message;
 
-/// A stream in pieces: each cut is a share of what is left.
+/// Splits a stream into pieces. Each cut is an offset into what remains, modulo its length.
 pub(crate) fn pieces<'a>(stream: &'a [u8], cuts: &[usize]) -> Vec<&'a [u8]> {
     let mut left = stream;
     let mut pieces = Vec::new();

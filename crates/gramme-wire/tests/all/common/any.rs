@@ -1,4 +1,4 @@
-//! Messages as chance makes them.
+//! Proptest strategies for random messages.
 
 use super::each::{accept, accepted, closed_of, paxos_reply, prepare, seen_of};
 use bytes::Bytes;
@@ -419,7 +419,7 @@ fn short() -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), 0..20).prop_map(Bytes::from)
 }
 
-/// Mostly small; now and then larger than what is copied together.
+/// Mostly small, and sometimes large enough to be shared rather than copied.
 fn value() -> impl Strategy<Value = Bytes> {
     let large = (65_530..70_000usize, any::<u8>()).prop_map(|(len, byte)| Bytes::from(vec![byte; len]));
     prop_oneof![9 => vec(any::<u8>(), 0..300).prop_map(Bytes::from), 1 => large]
