@@ -1,5 +1,5 @@
-//! Damaged bytes: the readers of frames, messages, handshakes and Redis commands refuse them, or read something that can
-//! be written and read again.
+//! Fuzzes the parsers of frames, messages, handshakes and Redis commands. Damaged input must be rejected, or parse to something that
+//! survives a round trip.
 
 use crate::common::{framed, one_of_each, one_of_each_for_rounds, one_of_each_op};
 use bytes::{Bytes, BytesMut};
@@ -18,7 +18,7 @@ fn samples(valid: &[Vec<u8>]) -> Samples<'_> {
     Samples { allocated: |work| allocation_counter::measure(work).bytes_total, ..Samples::of(valid) }
 }
 
-/// Frames whose headers say how long their bodies are, with true checksums of both.
+/// Samples whose frame lengths and checksums are fixed up after the damage.
 fn frames(valid: &[Vec<u8>]) -> Samples<'_> {
     let reseal = |bytes: &mut [u8]| {
         let mut rest = bytes;
@@ -105,7 +105,7 @@ fn damaged_handshakes() {
     frames(&valid).damage(|input| {
         let Some(frame) = read(BytesMut::from(input)) else { return false };
         let mut out = BytesMut::new();
-        // Each side gets the frame at each step. Refusals are sentences for people.
+        // Feed the frame to each step of each side. Every error must have a message.
         let accepted = accept(&hello(2), &frame, &nobody, &SECRET, &mut out).map(drop);
         let welcomed = Dialer::start(hello(1), &mut out).take_welcome(&frame, &nobody, &SECRET).map(drop);
         let remembered = met.take_remembered(&frame).map(drop);

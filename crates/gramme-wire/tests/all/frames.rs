@@ -1,4 +1,4 @@
-//! A garbled, foreign or oversized stream is refused at its first wrong byte; frames of the future are skipped.
+//! A garbled, foreign or oversized stream is rejected at its first wrong byte. Frames of unknown kinds are skipped.
 use crate::common::{framed, message, one_of_each};
 use bytes::BytesMut;
 use gramme_core::codec::checksum32;
@@ -7,7 +7,7 @@ use gramme_wire::frame::HEADER_BYTES;
 use gramme_wire::{FrameReader, Kind, WireError};
 use proptest::prelude::*;
 
-/// A frame with any header, whose checksums hold.
+/// A frame with any kind and flags, and valid checksums.
 fn raw_frame(kind: u8, flags: u8, body: &[u8]) -> BytesMut {
     let mut header = vec![0xd7, 1, kind, flags];
     header.extend((body.len() as u32).to_le_bytes());

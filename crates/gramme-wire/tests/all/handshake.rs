@@ -1,5 +1,5 @@
-//! Two nodes meet. If both know the secret of the same cluster they get through, unless one was removed for
-//! good. Any other node is told in a sentence why not.
+//! The peer handshake. It succeeds if both nodes know the same cluster's secret and neither is decommissioned. Any other node gets a
+//! refusal with the reason.
 use crate::common::{golden, golden_names};
 use bytes::{Bytes, BytesMut};
 use gramme_core::context::Secret;
@@ -224,7 +224,7 @@ fn an_acceptor_without_the_secret_is_refused() {
 fn a_dialer_without_the_secret_is_refused() {
     let (_, first) = dial(hello(1));
     let accepted = accept(&hello(2), &first, &decommissioned(), &SECRET, &mut BytesMut::new()).unwrap();
-    // It answers as well as it can: with a proof under a secret that it made up.
+    // The best that an impostor can do is a proof with a made-up secret.
     let made_up = b"another secret!!";
     let (dialer, first) = dial(hello(1));
     let mut welcome = BytesMut::new();

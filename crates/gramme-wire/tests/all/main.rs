@@ -1,4 +1,4 @@
-//! What goes over the wire, byte by byte. One program, since linking each file alone cost more than running it.
+//! Byte-level tests of the wire formats. They form one binary, since linking each file separately took longer than running it.
 
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 

@@ -1,4 +1,4 @@
-//! Messages survive the way through bytes, and nothing that a peer sends can do harm.
+//! Messages survive encoding and decoding, and decoding is safe with any input.
 use crate::common::{framed, golden_names, message, one_of_each, pieces};
 use bytes::{Buf, Bytes, BytesMut};
 use gramme_core::limits::{EXPLAIN_LINES_MAX, FRAME_BYTES_MAX};
@@ -11,7 +11,7 @@ use gramme_wire::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// A body as peers frame it.
+/// The message's frame body, without the header.
 fn body_of(message: &Message) -> Bytes {
     framed(message).freeze().slice(HEADER_BYTES..)
 }
@@ -89,7 +89,7 @@ proptest! {
 
     #[test]
     fn what_a_newer_release_appends_is_skipped(message in message(), more in vec(any::<u8>(), 0..50)) {
-        // These fields are left out where they say nothing and nothing follows them.
+        // Trailing fields are omitted when they are empty, so fill them in before appending.
         let left_out: &[u8] = match &message.body {
             Body::Request(PeerRequest::Merge { changes, .. }) if !changes.is_empty() => &[],
             Body::Request(PeerRequest::Merge { fence: 0, after: None, .. }) => &[0; 15],
@@ -117,7 +117,7 @@ proptest! {
         let body = body_of(&message);
         let short = body.slice(..at % body.len());
         match peer::decode(short) {
-            // A message may end before a field that is left out where it says nothing.
+            // A message may end before an optional trailing field.
             Ok(Message { body: Body::Request(request), .. }) => {
                 let is_sound = match request {
                     PeerRequest::Forward { put } => put.events.is_none(),
@@ -276,8 +276,8 @@ fn a_request_goes_to_the_shard_of_its_partition_and_a_reply_to_the_shard_that_as
     assert_eq!(message.shard(4), 3);
 }
 
-/// What homes that agree say to each other (`docs/benchmarks.md`): of 256 partitions with three homes each,
-/// two of five nodes share 77.
+/// The anti-entropy traffic between homes that are in sync (`docs/benchmarks.md`). With 256 partitions, N=3 and five nodes, two nodes share
+/// 77 partitions.
 #[test]
 fn in_sync_a_peer_costs_nineteen_bytes_a_partition_and_its_answer_twelve() {
     let generation = Generation { number: 1 << 60, complete: true };

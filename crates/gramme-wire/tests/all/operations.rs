@@ -33,7 +33,7 @@ fn the_addition_to_a_hyperloglog_keeps_its_bytes() {
     assert_eq!(bytes, [message]);
 }
 
-/// Returns the operation of a golden message after its stamp, which is `from_end` bytes before the end, was replaced.
+/// Overwrites the stamp `from_end` bytes before the end of a golden message, and returns the decoded operation.
 fn with_other_stamp(name: &str, from_end: usize) -> Op {
     let mut bytes = body(&framed(&message(name))).to_vec();
     let at = bytes.len() - from_end;

@@ -1,4 +1,4 @@
-//! Frames for Redis clients: their bytes never change, and damaged ones are refused or read as something else.
+//! Pub/sub frames: their bytes never change, and damaged ones are rejected or decode to another valid frame.
 
 use crate::common::golden;
 use bytes::{Buf, Bytes, BytesMut};

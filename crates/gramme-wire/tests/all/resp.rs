@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 type Commands = Vec<Vec<Vec<u8>>>;
 
-/// All commands of a stream that arrives in these pieces, and the error that ended it, if one did.
+/// Returns all commands of a stream that arrives in these pieces, and the error that ended it, if any.
 fn parse(parser: &mut Parser, pieces: &[&[u8]]) -> (Commands, Option<ProtocolError>) {
     let (mut buf, mut commands) = (BytesMut::new(), Vec::new());
     for piece in pieces {
@@ -190,7 +190,7 @@ fn command() -> impl Strategy<Value = Vec<Vec<u8>>> {
     vec(vec(any::<u8>(), 0..40), 1..6)
 }
 
-/// Bytes that look like the protocol often enough to reach every corner of it.
+/// Random bytes that resemble the protocol enough to reach all of the parser's branches.
 fn scrap() -> impl Strategy<Value = Vec<u8>> {
     let token = prop_oneof![
         Just("*".to_owned()),

@@ -631,7 +631,7 @@ pub(super) fn paxos_reply(says: Says) -> Body {
     Body::Reply(PeerReply::Paxos(Box::new(Reply { decree: decree(), ballot: ballot(), says })))
 }
 
-/// A seen clock of these runs.
+/// Builds the ended incarnations from each one's id, whether it is closed, and its range of writes.
 pub(super) fn closed_of(ends: impl IntoIterator<Item = (u64, bool, (u64, u64))>) -> Closed {
     let mut all = Closed::new();
     for (incarnation, closed, run) in ends {

@@ -1,10 +1,10 @@
-//! Bytes that are committed, and never change.
+//! Golden files: committed bytes that must never change.
 
 use bytes::Bytes;
 use std::fmt::Write as _;
 
-/// Compares named bytes with those that are committed, one `name hex` per line. They must never change: other
-/// releases have them on their disks and wires. New names are added by running with GRAMME_GOLDEN=add.
+/// Compares named bytes with the golden file, which has one `name hex` per line. The bytes must never change, because other releases store
+/// and send them. To add new names, run with GRAMME_GOLDEN=add.
 pub(crate) fn golden(file: &str, current: &[(String, Vec<u8>)]) -> Vec<(String, Bytes)> {
     let committed = golden_names(file, current);
     for ((name, bytes), (_, old)) in current.iter().zip(&committed) {
@@ -13,7 +13,7 @@ pub(crate) fn golden(file: &str, current: &[(String, Vec<u8>)]) -> Vec<(String, 
     committed
 }
 
-/// The committed bytes of these names, where some of the bytes are words for people and may be said better.
+/// Returns the committed bytes and checks only the names. For bytes that include messages whose wording may change.
 pub(crate) fn golden_names(file: &str, current: &[(String, Vec<u8>)]) -> Vec<(String, Bytes)> {
     let path = format!("{}/tests/golden/{file}", env!("CARGO_MANIFEST_DIR"));
     let mut text = std::fs::read_to_string(&path).unwrap_or_default();
