@@ -1,5 +1,5 @@
-//! The arguments for a bucket and a key. A key may have any bytes; `--percent` makes it possible to type those that a
-//! shell cannot pass on.
+//! Command-line arguments for a bucket and a key, and how keys are printed. A key may contain any bytes; `--percent` lets the user type
+//! those that a shell cannot pass.
 
 use crate::support::failure::Failure;
 use base64::Engine as _;
@@ -14,7 +14,7 @@ use std::os::unix::ffi::OsStrExt;
 /// One key of one bucket.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct KeyArguments {
-    /// The bucket; it needs no creation
+    /// The bucket; it does not have to exist yet
     pub(crate) bucket: String,
     /// The key
     #[arg(allow_negative_numbers = true)]
@@ -26,7 +26,7 @@ pub(crate) struct KeyArguments {
 /// How the user types keys, and how the command prints them.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Notation {
-    /// Write and read keys percent-encoded, so that any byte can be written: %00, %FF, %25
+    /// Percent-encode keys in arguments and output, so that they can contain any byte: %00, %FF, %25
     #[arg(long)]
     percent: bool,
 }
@@ -58,8 +58,7 @@ impl Notation {
         }
     }
 
-    /// Returns a key in the form in which another command can read it. A terminal would obey control characters, so it
-    /// gets such a key percent-encoded.
+    /// Formats a key so that another command can read it back. For a terminal, a key with control characters is percent-encoded.
     pub(crate) fn written(self, key: &[u8], to_terminal: bool) -> Vec<u8> {
         match (self.percent, to_terminal) {
             (true, _) => percent_encode(key, UNPRINTED).to_string().into_bytes(),
@@ -69,7 +68,7 @@ impl Notation {
     }
 }
 
-/// Returns a key in a form that people can read.
+/// Returns a key in human-readable form.
 pub(crate) fn readable(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
         Ok(text) if !text.contains(is_obeyed) => text.to_string(),
@@ -77,14 +76,14 @@ pub(crate) fn readable(key: &[u8]) -> String {
     }
 }
 
-/// Returns `bucket/key` of a JSON object in which a node names a key, in a form that people can read.
+/// Returns a human-readable `bucket/key` from a JSON object in a node's response.
 pub(crate) fn named_in(json: &Json) -> String {
     let text = json["key"].as_str().map(|key| key.as_bytes().to_vec());
     let key = text.or_else(|| STANDARD.decode(json["key_base64"].as_str()?).ok());
     format!("{}/{}", json["bucket"].as_str().unwrap_or("-"), readable(&key.unwrap_or_default()))
 }
 
-/// Returns a bucket and a key as a user can paste them behind the flags of a command.
+/// Formats a bucket and a key as shell arguments, ready to paste after a command's flags.
 pub(crate) fn pasted(bucket: &str, key: &[u8]) -> String {
     let shown = readable(key);
     let percent = if shown.as_bytes() == key { "" } else { "--percent " };
@@ -92,7 +91,7 @@ pub(crate) fn pasted(bucket: &str, key: &[u8]) -> String {
     format!("{percent}{end}{bucket} {}", quoted(&shown))
 }
 
-/// Returns a word as a shell takes it.
+/// Quotes a word for the shell.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "_-./:@%+=,".contains(c);
     if word.chars().all(is_plain) { word.to_string() } else { format!("'{}'", word.replace('\'', "'\\''")) }

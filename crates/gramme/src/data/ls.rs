@@ -1,5 +1,4 @@
-//! `gramme ls`: prints the keys of a bucket, one on each line, as they arrive. Without a bucket it prints the names of
-//! all buckets.
+//! `gramme ls`: streams the keys of a bucket, one per line. Without a bucket, it lists the buckets.
 
 use crate::data::keys::{Notation, pasted};
 use crate::support::failure::Failure;
@@ -13,10 +12,10 @@ use std::io::{IsTerminal, Write};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme ls                       all buckets\n  gramme ls carts\n  gramme ls carts --prefix u4 | head\n  gramme ls carts --conflicts     the keys that have several values\n  gramme ls carts --json          a line per key: how many values, and when it was written\n\nKeys come in the order of the ring, the same at every node, not in that of the alphabet."
+    after_help = "Examples:\n  gramme ls                       all buckets\n  gramme ls carts\n  gramme ls carts --prefix u4 | head\n  gramme ls carts --conflicts     the keys that have several values\n  gramme ls carts --json          a line per key: how many values, and when it was written\n\nKeys are in ring order, which is the same on every node, and not in alphabetical order."
 )]
 pub(crate) struct Ls {
-    /// The bucket [default: show the names of all buckets]
+    /// The bucket [default: list all buckets]
     bucket: Option<String>,
     /// Only keys with this prefix
     #[arg(long, value_name = "TEXT", requires = "bucket")]
@@ -24,7 +23,7 @@ pub(crate) struct Ls {
     /// Only keys with several values, which no write has reconciled yet
     #[arg(long, requires = "bucket")]
     conflicts: bool,
-    /// The most keys to print
+    /// The maximum number of keys to print
     #[arg(long, value_name = "KEYS", requires = "bucket")]
     limit: Option<u64>,
     /// Print a JSON line for each key or bucket
@@ -82,7 +81,7 @@ impl Ls {
         Ok(())
     }
 
-    /// Returns what to do about keys with several values, of which `first` is one.
+    /// Returns advice on keys with several values, using `first` as the example.
     fn hint(&self, bucket: &str, conflicts: u64, first: &[u8]) -> String {
         let (keys, one) = (counted(conflicts, "key has", "keys have"), pasted(bucket, first));
         let them = if conflicts == 1 { "them" } else { "those of one" };

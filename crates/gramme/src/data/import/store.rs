@@ -1,4 +1,4 @@
-//! Stores one row in the cluster, and replaces what its key held before.
+//! Stores one row in the cluster, replacing its key's previous value.
 
 use crate::data::put::{CONTEXT_REQUIRED, put_over};
 use crate::data::rows::{Life, Row, Stored};
@@ -27,7 +27,7 @@ pub(super) enum Became {
 }
 
 impl Row {
-    /// Returns how much memory the row needs until it is stored, in bytes. A collection counts for more.
+    /// Returns the memory that the row uses while it is in flight, in bytes. Collections are weighted more heavily.
     pub(super) fn bytes(&self) -> usize {
         let bytes = |value: &Stored| {
             let weight = if value.is_collection() { COLLECTION_WEIGHT } else { 1 };
@@ -37,8 +37,8 @@ impl Row {
     }
 }
 
-/// Stores a row. It writes each value with the context that the key had before the first. So the values together
-/// replace what was there, and become siblings of each other.
+/// Stores a row. All its values are written with the context that the key had before the first write, so together they replace the old
+/// value, and become siblings of each other.
 pub(super) async fn store(client: Client, bucket: String, row: Row) -> Tried {
     let (line, bytes) = (row.line, row.bytes());
     let became = tried(&client, &bucket, &row.key, row.values).await;
@@ -80,8 +80,8 @@ async fn tried(client: &Client, bucket: &str, key: &[u8], values: Vec<Stored>) -
         ));
     }
     let mut context = found.context().cloned();
-    // In such a bucket, siblings of a new key need a context that has seen none of them. A first write gives it, and they
-    // replace that write.
+    // If the bucket requires a context, the siblings of a new key need one that covers none of them. An initial write provides that
+    // context, and the siblings then replace it.
     let needs_first = context.is_none() && settings["require_context"] == true;
     if needs_first {
         living.insert(0, living[0].clone());
@@ -108,8 +108,8 @@ async fn tried(client: &Client, bucket: &str, key: &[u8], values: Vec<Stored>) -
     Ok(Became::Stored { retried })
 }
 
-/// Writes one value: that of an entry in the exact form, and any other with a plain PUT. A node of an earlier release
-/// gets a plain PUT too, whose expiry is in whole seconds. Returns `None` if that would change the value.
+/// Writes one value: an entry's in the exact format, and any other with an ordinary PUT. A node of an earlier release also gets an ordinary
+/// PUT, whose TTL is in whole seconds. Returns `None` if that would change the value.
 async fn put(
     client: &Client,
     bucket: &str,
@@ -120,7 +120,7 @@ async fn put(
     let write = Write { context, ..Write::default() };
     if let Some(exact) = value.exact {
         let written = match client.put_exact(bucket, key, exact.json.clone(), &write).await {
-            // The key was never written, so the read has given no context.
+            // The key was never written, so the read returned no context.
             Err(refused) if refused.status() == Some(CONTEXT_REQUIRED) => {
                 let write = Write { expect: Some(Expected::Absent), ..write.clone() };
                 client.put_exact(bucket, key, exact.json, &write).await?
@@ -140,8 +140,8 @@ async fn put(
     put_over(client, bucket, key, value.bytes.into(), &write, &value.meta).await.map(Some)
 }
 
-/// The waits that a row has left. While no node can serve a call, the row waits and repeats it: all nodes may be busy or restart
-/// for a moment, and a row that fails costs the user another import.
+/// A row's remaining retry delays. While no node can serve a request, the row waits and retries: all nodes may be briefly busy or
+/// restarting, and a failed row costs the user another import.
 pub(super) struct Waits(Iter<'static, Duration>);
 
 impl Waits {
@@ -149,8 +149,8 @@ impl Waits {
         Waits(PAUSES.iter())
     }
 
-    /// Reads a key, and says whether that took a second node. The last attempt gets more time, since the key may hold
-    /// a large collection.
+    /// Reads a key, and returns whether that needed a second node. The last attempt gets a longer timeout, since the key may hold a large
+    /// collection.
     async fn read(&mut self, client: &Client, bucket: &str, key: &[u8]) -> Result<(Got, bool), Error> {
         let mut options = Read::default();
         loop {
@@ -164,12 +164,12 @@ impl Waits {
         }
     }
 
-    /// Returns whether a call should be repeated, after a wait.
+    /// Returns whether to retry a request, and if so waits first.
     pub(super) async fn allow_another(&mut self, failed: Option<&Error>) -> bool {
         failed.is_some_and(Error::is_retryable) && self.pause().await
     }
 
-    /// Waits before another attempt. Returns false if there have been enough.
+    /// Waits before the next attempt. Returns false if no attempts are left.
     pub(super) async fn pause(&mut self) -> bool {
         let Some(pause) = self.0.next() else { return false };
         sleep(*pause).await;
@@ -177,9 +177,9 @@ impl Waits {
     }
 }
 
-/// How many times its size a collection counts. One of a MiB keeps nodes so busy that rows beside it would time out, so it
-/// is stored alone.
+/// A collection counts as this multiple of its size. One of 1 MiB keeps nodes so busy that concurrent rows would time out, so it is stored
+/// alone.
 const COLLECTION_WEIGHT: usize = 64;
-/// How long a row waits before each of its further attempts.
+/// The delay before each retry.
 const PAUSES: [Duration; 4] =
     [Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];

@@ -5,8 +5,8 @@ use gramme_client::{Client, Listing};
 use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use serde_json::json;
 
-/// Gives the unused bucket of a Redis database the mode `lww`, as the first SELECT does: once it has keys in mode
-/// `siblings`, SELECT refuses it. Fails if the file has collections and the bucket cannot hold them.
+/// Sets the unused bucket of a Redis database to `lww`, as the first SELECT would, because SELECT refuses a bucket that has keys in mode
+/// `siblings`. Fails if the file has collections and the bucket cannot hold them.
 pub(super) async fn prepare(client: &Client, bucket: &str, has_collections: bool) -> Result<(), Failure> {
     let database = BUCKETS_OF_DATABASES.iter().position(|name| *name == bucket).filter(|number| *number > 0);
     if database.is_none() && !has_collections {

@@ -1,4 +1,4 @@
-//! Reads keys from one server. Each key gets an outcome, so no refusal is lost.
+//! Reads keys from one server. Every key gets a result, so no error reply is lost.
 
 use super::copy::{self, Value};
 use super::keyspace::FieldTtls;
@@ -27,16 +27,16 @@ impl Missing {
     }
 }
 
-/// A key whose type is known, and that Gramme has a type for.
+/// A key whose type is known, and supported by Gramme.
 pub(super) struct Typed {
     pub(super) key: Bytes,
     kind: Bytes,
-    /// The memory that the key takes at the server, or the reason why that is unknown.
+    /// The key's memory usage on the server, or why it is unknown.
     pub(super) size: Result<i64, String>,
 }
 
 impl Typed {
-    /// Content and time to live are read in one transaction, since the key may change meanwhile.
+    /// Reads the content and the TTL in one transaction, since the key may change in between.
     fn transaction(&self) -> Vec<Command<'_>> {
         let mut commands = vec![vec![&b"MULTI"[..]], vec![b"PTTL", &self.key]];
         commands.extend(copy::reads(&self.kind, &self.key));
@@ -60,7 +60,7 @@ impl Typed {
         let ttl_ms = match ttl.number() {
             Some(-1) => None,
             Some(ms @ 1..) => Some(ms.unsigned_abs()),
-            // In its last millisecond a key has 0, and still shows its value.
+            // In its last millisecond, a key has a PTTL of 0 but still returns its value.
             Some(0 | -2) => return Err(Missing::Gone),
             _ => return Err(Missing::unexpected(&ttl, b"PTTL")),
         };
@@ -83,7 +83,7 @@ impl Typed {
 /// Reads from one database of one server.
 pub(super) struct Fetcher<'s> {
     pub(super) source: &'s mut Source,
-    /// Whether the keys are in slots that are still moving to this server.
+    /// Whether to send ASKING, because the keys' slots are still migrating to this server.
     pub(super) is_asking: bool,
     pub(super) field_ttls: FieldTtls,
 }
@@ -106,7 +106,7 @@ impl Fetcher<'_> {
                     return Err(Missing::Failed(copy::TOO_LARGE.to_owned()));
                 }
                 Answer::Number(bytes) => Ok(*bytes),
-                // The key has gone or moved since TYPE. The transaction will say so too.
+                // The key was deleted or moved after TYPE. The transaction will report that too.
                 Answer::Nothing => Ok(0),
                 other if other.refusal().and_then(Redirect::parse).is_some() => Ok(0),
                 other => Err(other.complaint("MEMORY USAGE")),
@@ -137,8 +137,8 @@ impl Fetcher<'_> {
         Ok(values)
     }
 
-    /// Reads the streams that have consumer groups again, with one command that shows entries and groups at the same moment. A stream
-    /// stays without its groups if the server has no such command, or if they are too large together.
+    /// Rereads the streams that have consumer groups, with one command that returns a consistent view of entries and groups. A stream is
+    /// imported without its groups if the server lacks that command, or if the total is too large.
     async fn add_groups(
         &mut self,
         keys: &[Typed],
@@ -159,13 +159,13 @@ impl Fetcher<'_> {
         Ok(())
     }
 
-    /// Marks the hashes that have a field that expires.
+    /// Marks the hashes that have fields with a TTL.
     async fn find_field_ttls(
         &mut self,
         keys: &[Typed],
         values: &mut [Result<Value, Missing>],
     ) -> Result<(), Failure> {
-        // For each HPTTL: the position of its hash, the number of its fields as a text, and the fields.
+        // For each HPTTL: the index of its hash, the field count as text, and the fields.
         let mut questions: Vec<(usize, String, Vec<Bytes>)> = Vec::new();
         for (at, value) in values.iter().enumerate().filter(|(at, _)| keys[*at].kind == "hash") {
             if let Ok(Value { content: Content::Elements(hash), .. }) = value {
@@ -185,7 +185,7 @@ impl Fetcher<'_> {
         for ((at, ..), reply) in questions.iter().zip(replies) {
             match (&reply, &mut values[*at]) {
                 (Answer::List(ttls), Ok(value)) => {
-                    // -1 is a field without a TTL. A field that is gone by now (-2) may have had one.
+                    // -1 means no TTL. A field that no longer exists (-2) may have had one.
                     let is_expiring = |ttl: &Answer| match ttl.number() {
                         Some(-1) => false,
                         Some(-2) => self.field_ttls == FieldTtls::Present,
@@ -198,7 +198,7 @@ impl Fetcher<'_> {
                 (Answer::Refused(why), _)
                     if self.field_ttls == FieldTtls::Unknown && why.contains("unknown command") =>
                 {
-                    // The server is from before fields could expire.
+                    // The server predates field TTLs.
                     self.field_ttls = FieldTtls::Absent;
                     break;
                 }
@@ -209,8 +209,8 @@ impl Fetcher<'_> {
         Ok(())
     }
 
-    /// Sends groups of commands in one pipeline, and returns the replies of each group. A group is one command or a transaction,
-    /// since ASKING lasts that long.
+    /// Sends groups of commands in one pipeline, and returns each group's replies. A group is one command or one transaction, which is the
+    /// scope of an ASKING.
     async fn ask_groups(&mut self, groups: &[Vec<Command<'_>>]) -> Result<Vec<Vec<Answer>>, Failure> {
         let asking = self.is_asking.then(|| vec![&b"ASKING"[..]]);
         let commands: Vec<_> = groups.iter().flat_map(|group| asking.iter().chain(group).cloned()).collect();
@@ -228,6 +228,6 @@ impl Fetcher<'_> {
     }
 }
 
-/// A key that takes more memory at the server is not read.
+/// Keys that use more memory than this on the server are not read.
 const KEY_MEMORY_MAX: i64 = 1 << 29;
 const FIELDS_PER_COMMAND: usize = 1000;

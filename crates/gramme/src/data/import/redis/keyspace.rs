@@ -1,5 +1,5 @@
-//! Finds out which databases a server has keys in, and whether it is a node of a Redis Cluster. INFO says so. If the server refuses
-//! INFO, as it does for users without `@dangerous`, the databases are tried one by one.
+//! Uses INFO to find out which of a server's databases have keys, and whether it is a Redis Cluster node. If the server refuses INFO, as it
+//! does for users without `@dangerous`, the databases are probed one by one.
 
 use super::source::{Answer, Source};
 use crate::support::failure::Failure;
@@ -15,7 +15,7 @@ pub(super) struct Keyspace {
     pub(super) databases: BTreeMap<usize, FieldTtls>,
 }
 
-/// Whether hashes of a database have fields that expire.
+/// Whether a database has hashes with field TTLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FieldTtls {
     Absent,
@@ -24,7 +24,7 @@ pub(super) enum FieldTtls {
 }
 
 impl Keyspace {
-    /// Asks the server about all its databases, or about `only` one.
+    /// Queries the server about all its databases, or `only` one.
     pub(super) async fn discover(source: &mut Source, only: Option<usize>) -> Result<Keyspace, Failure> {
         let info = source.ask(&[b"INFO"]).await?.text();
         let mut keyspace = match info.and_then(|info| Keyspace::parse(&String::from_utf8_lossy(&info))) {
@@ -35,7 +35,7 @@ impl Keyspace {
         Ok(keyspace)
     }
 
-    /// Parses INFO. `None` if it has no section about keys, as with proxies and Sentinels.
+    /// Parses INFO. Returns `None` if it has no Keyspace section, as with proxies and Sentinels.
     fn parse(info: &str) -> Option<Keyspace> {
         let has = |wanted: &str| info.lines().any(|line| line == wanted);
         let database = |line: &str| {
@@ -56,7 +56,7 @@ impl Keyspace {
     }
 
     async fn probe(source: &mut Source, only: Option<usize>) -> Result<Keyspace, Failure> {
-        // HELLO needs no permission. Servers from before HELLO have no permissions either.
+        // HELLO needs no permission. Servers that predate HELLO have no ACLs either.
         let is_cluster = match source.ask(&[b"HELLO", b"2"]).await?.field("mode") {
             Some(mode) => *mode == Answer::Text("cluster".into()),
             None => source.ask(&[b"CLUSTER", b"NODES"]).await?.text().is_some(),
@@ -79,9 +79,9 @@ async fn has_keys(source: &mut Source) -> Result<bool, Failure> {
     size.number().map(|keys| keys > 0).ok_or_else(|| source.cannot_go_on(&size, "DBSIZE"))
 }
 
-/// What Redis and Valkey call the number of hashes with fields that expire.
+/// Redis's and Valkey's names for the number of hashes with field TTLs.
 const FIELD_TTL_FIGURES: [&str; 2] = ["subexpiry", "keys_with_volatile_items"];
-/// The last database that is tried. It ends the search at a proxy that accepts every SELECT.
+/// The last database to probe. It ends the search on a proxy that accepts every SELECT.
 const PROBED_MAX: usize = 65_535;
 
 #[cfg(test)]

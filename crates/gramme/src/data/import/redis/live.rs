@@ -1,5 +1,5 @@
-//! Copies a running server, or all masters of a Redis Cluster. For each database it scans the source, and then goes through the keys
-//! here that the scan has not returned: it asks the source for each once more, and deletes those that are gone.
+//! Copies a running server, or all masters of a Redis Cluster. For each database it scans the source, and then checks the keys in Gramme
+//! that the scan did not return: it requests each from the source once more, and deletes those that no longer exist.
 
 use super::copy::Value;
 use super::fetch::{Fetcher, Missing};
@@ -44,7 +44,7 @@ pub(crate) async fn import(
             sync.scan(master).await?;
         }
         sync.run.flush().await?;
-        // A server that restarts without persistence comes back empty, and the copy here may be the only one.
+        // A server without persistence is empty after a restart, and Gramme may then have the only copy.
         let may_delete = options.allow_empty || sync.run.report.keys > keys_before;
         sync.check_unseen(may_delete).await?;
     }
@@ -62,7 +62,7 @@ struct DatabaseSync<'r, 'c> {
     servers: &'r mut Servers,
     number: usize,
     field_ttls: FieldTtls,
-    /// The keys that were stored, or reported as left out.
+    /// The keys that were stored, or reported as skipped.
     seen: Seen,
 }
 
@@ -81,7 +81,7 @@ impl DatabaseSync<'_, '_> {
             keys.dedup();
             keys.retain(|key| !self.seen.contains(key));
             for batch in keys.chunks(BATCH_KEYS) {
-                // Keys that have gone stay unseen, so `check_unseen` deletes them.
+                // Keys that no longer exist stay unseen, so `check_unseen` deletes them.
                 self.copy(master, batch.to_vec()).await?;
             }
             if next == "0" {
@@ -91,8 +91,8 @@ impl DatabaseSync<'_, '_> {
         }
     }
 
-    /// Deletes the keys here that the source no longer has, and copies those that the scan missed because they were written or
-    /// moved meanwhile.
+    /// Deletes the keys that the source no longer has, and copies those that the scan missed because they were written or moved while it
+    /// ran.
     async fn check_unseen(&mut self, may_delete: bool) -> Result<(), Failure> {
         let seed = self.servers.seed.clone();
         let mut list = self.run.client.list(BUCKETS_OF_DATABASES[self.number], Listing::default())?;
@@ -116,7 +116,7 @@ impl DatabaseSync<'_, '_> {
         Ok(())
     }
 
-    /// Copies keys from a server, or from those to which it redirects. Returns the keys that do not exist.
+    /// Copies keys from a server, following redirects. Returns the keys that do not exist.
     async fn copy(&mut self, server: &Address, keys: Vec<Bytes>) -> Result<Vec<Bytes>, Failure> {
         let first = Redirect { host: server.host.clone(), port: server.port, is_ask: false };
         let mut rest = Rest { gone: Vec::new(), redirected: BTreeMap::from([(first, keys)]) };
@@ -210,7 +210,7 @@ struct Rest {
     redirected: BTreeMap<Redirect, Vec<Bytes>>,
 }
 
-/// Returns the next cursor and the keys of a reply to SCAN.
+/// Parses a SCAN reply into the next cursor and the keys.
 fn scan_page(reply: &Answer) -> Option<(Bytes, Vec<Bytes>)> {
     let [cursor, keys] = <[Answer; 2]>::try_from(reply.clone().list()?).ok()?;
     Some((cursor.text()?, keys.texts()?))
@@ -219,8 +219,8 @@ fn scan_page(reply: &Answer) -> Option<(Bytes, Vec<Bytes>)> {
 const SCAN_COUNT: &[u8] = b"1000";
 /// How many keys are inspected in one pipeline.
 const BATCH_KEYS: usize = 100;
-/// Keys with this much memory at the server are read in one pipeline.
+/// One pipeline reads keys up to this total memory usage on the server.
 const BATCH_BYTES: i64 = 8 << 20;
-/// The size of a key if the server does not say.
+/// The size to assume for a key if the server does not report it.
 const ASSUMED_KEY_BYTES: i64 = 1 << 20;
 const REDIRECTS_MAX: usize = 5;

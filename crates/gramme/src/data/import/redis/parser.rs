@@ -1,5 +1,5 @@
-//! Parses a dump, in a process of its own. The parser is Redis's own, in C: it prints to stdout as it likes, and a damaged file may
-//! crash it. The process tells its parent what it finds, in RESP, over the socket that it has as stdin:
+//! Parses a dump in a child process. The parser is Redis's own, written in C: it writes to stdout, and a corrupt file may crash it. The
+//! child sends its results to the parent as RESP, over the socket that is its stdin:
 //!
 //! ```text
 //! a list     a key: its database, name, type, when it expires or nothing, whether fields of it expire, what XINFO would say of a
@@ -38,7 +38,7 @@ pub(crate) fn parse(dump: &Path) -> std::result::Result<(), Failure> {
     Ok(parent.flush()?)
 }
 
-/// Returns an error of the parser without the codes and the names of functions before it.
+/// Strips the error codes and function names from the start of a parser error.
 fn cause(error: &str) -> &str {
     let line = error.lines().next().unwrap_or_default();
     let words = line.rsplit("] ").next().unwrap_or(line);
@@ -58,13 +58,13 @@ struct ParsedKey {
     kind: Vec<u8>,
     expires_ms: Option<i64>,
     parts: Parts,
-    /// The fields so far of a stream's entry.
+    /// The fields of the current stream entry so far.
     entry: Parts,
     has_expiring_fields: bool,
     stream: StreamInfo,
 }
 
-/// The parts of a list in RESP.
+/// The encoded elements of a RESP array.
 #[derive(Default)]
 struct Parts {
     encoded: Vec<u8>,
@@ -72,7 +72,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// Adds a text, unless there is too much already.
+    /// Adds a bulk string, unless the size limit has been reached.
     fn text(&mut self, text: &[u8]) {
         if !self.is_too_large() {
             self.encoded.extend([format!("${}\r\n", text.len()).as_bytes(), text, b"\r\n"].concat());
@@ -251,5 +251,5 @@ impl RdbHandlers for Keys {
 }
 
 const NOTHING: &[u8] = b"$-1\r\n";
-/// A key with more than this in RESP cannot fit into a collection, so the rest of it is not kept in memory.
+/// A key whose RESP encoding exceeds this cannot fit in a collection, so the rest of it is not buffered.
 const ENCODED_BYTES_MAX: usize = 2 * COLLECTION_BYTES_MAX as usize;

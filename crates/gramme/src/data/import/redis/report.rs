@@ -1,4 +1,4 @@
-//! What became of the keys of a server, and in which keys the two sides still differ.
+//! The report of a Redis import: what happened to the source's keys, and which keys still differ between the two sides.
 
 use crate::data::keys::readable;
 use crate::support::failure::Failure;
@@ -43,20 +43,20 @@ impl fmt::Display for KeyName {
 /// A difference that the user may accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Difference {
-    /// Keys that were written here, and differ from the source
+    /// Keys that were written in Gramme, and differ from the source
     Kept,
-    /// Keys that exist only here
+    /// Keys that exist only in Gramme
     Extra,
-    /// Keys here in a database that is empty at the source
+    /// Keys in Gramme whose database is empty at the source
     Emptied,
-    /// Hashes whose fields expire at the source, and do not here
+    /// Hashes whose fields expire at the source, but not in Gramme
     FieldTtls,
-    /// Streams that came without their consumer groups
+    /// Streams that were imported without their consumer groups
     Groups,
 }
 
 impl Difference {
-    /// Returns the word for `--accept`, and the JSON fields of the count and of the keys.
+    /// Returns the value for `--accept`, and the names of the JSON fields for the count and the keys.
     fn names(self) -> [&'static str; 3] {
         match self {
             Difference::Kept => ["kept", "kept", "kept_keys"],
@@ -97,7 +97,7 @@ impl Difference {
     }
 }
 
-/// A count, with the first of the things counted.
+/// A count, and the first few items counted.
 struct Sample<T> {
     count: u64,
     first: Vec<T>,
@@ -132,7 +132,7 @@ pub(super) struct Report {
     pub(super) brought: u64,
     pub(super) same: u64,
     pub(super) deleted: u64,
-    /// Why keys, databases or masters were left out.
+    /// Why keys, databases or masters were skipped.
     failures: Sample<String>,
     /// The keys of each `Difference`.
     differences: [Sample<KeyName>; 5],
@@ -164,7 +164,7 @@ impl Report {
         Difference::value_variants().iter().map(|kind| (*kind, &self.differences[*kind as usize]))
     }
 
-    /// Prints the report. Fails if anything was left out, or if the sides differ in a way that is not `accepted`.
+    /// Prints the report. Fails if anything was skipped, or if there is a difference that is not `accepted`.
     pub(super) fn print(
         &self,
         place: &str,
@@ -233,8 +233,8 @@ impl Report {
     }
 }
 
-/// How many keys of each kind the text names, and how many the JSON.
+/// How many keys of each kind are listed in the text output, and in the JSON output.
 const PRINTED_MAX: usize = 10;
 const LISTED_MAX: usize = 100_000;
-/// Longer keys are cut in messages.
+/// Longer keys are truncated in messages.
 const SHOWN_CHARS_MAX: usize = 100;

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 pub(super) struct Servers {
     /// The address that the user gave.
     pub(super) seed: Address,
-    /// The connections by HOST:PORT, or why there is none.
+    /// The connections by HOST:PORT, or the reason why connecting failed.
     connections: BTreeMap<String, Result<Source, String>>,
-    /// The Redis Cluster at the start of the run.
+    /// The Redis Cluster's topology at the start of the import.
     topology: Option<Topology>,
 }
 
@@ -42,7 +42,7 @@ impl Servers {
         self.connections.entry(name).or_insert(connection).as_mut().map_err(|why| why.clone())
     }
 
-    /// Returns the databases that may have keys. Masters that cannot be asked go into the report.
+    /// Returns the databases that may have keys. Masters that cannot be queried are added to the report.
     pub(super) async fn survey(&mut self, report: &mut Report) -> Result<BTreeMap<usize, Database>, Failure> {
         let seed = self.seed.clone();
         let source = self.connection(&seed).await.map_err(Failure::failed)?;
@@ -83,10 +83,11 @@ impl Servers {
         [self.seed.shown()].into_iter().chain(others).collect()
     }
 
-    /// Reports it if slots have moved during the run: a key may have left a master before its scan, for one that was done.
+    /// Reports a failure if slots moved during the import: a key may have moved from a master that had not been scanned yet to one that
+    /// had.
     pub(super) async fn check_slots(&mut self, report: &mut Report) -> Result<(), Failure> {
         let (Some(before), seed) = (self.topology.take(), self.seed.clone()) else { return Ok(()) };
-        // Only the two masters between which a slot is moving know of it.
+        // Only the two masters involved know that a slot is migrating.
         for master in &before.masters {
             // A master that cannot be reached is in the report already.
             let Ok(source) = self.connection(master).await else { continue };

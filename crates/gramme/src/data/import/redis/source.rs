@@ -1,4 +1,4 @@
-//! A connection to the server whose keys are copied. It speaks RESP 2, which Redis, Valkey, KeyDB and Dragonfly know.
+//! A connection to the server being imported. It speaks RESP2, which Redis, Valkey, KeyDB and Dragonfly all support.
 
 use super::Address;
 use crate::support::failure::Failure;
@@ -41,7 +41,7 @@ impl Source {
             first_refusal.get_or_insert(why);
         }
         first_refusal
-            .map_or(Ok(()), |why| Err(Failure::failed(format!("{} does not let us in: {why}", self.name))))
+            .map_or(Ok(()), |why| Err(Failure::failed(format!("{} refused the login: {why}", self.name))))
     }
 
     /// Switches to a database. Returns false if the server has none with this number.
@@ -57,12 +57,12 @@ impl Source {
         Ok(true)
     }
 
-    /// Returns the failure for an unexpected reply to a command without which there is no import.
+    /// Returns the failure for an unexpected reply to a command that the import cannot do without.
     pub(super) fn cannot_go_on(&self, reply: &Answer, command: &str) -> Failure {
         let advice = if reply.refusal().is_some_and(|why| why.contains("NOPERM")) {
             format!("give its user the permissions {PERMISSIONS}")
         } else {
-            "import again if that passes, or import a dump".to_owned()
+            "import again if this is temporary, or import a dump".to_owned()
         };
         Failure::failed(format!("{}: {}: {advice}", self.name, reply.complaint(command)))
     }
@@ -102,6 +102,6 @@ async fn dial(address: &Address) -> Result<Box<dyn Stream>, Failure> {
 
 /// The ACL rules that allow every command of an import.
 pub(super) const PERMISSIONS: &str = "~* +@read +@connection +@transaction +info +cluster|nodes";
-/// How servers refuse a SELECT of a database that they do not have.
+/// Phrases in the errors with which servers reject a SELECT of a database that they do not have.
 const NO_SUCH_DATABASE: [&str; 2] = ["DB index", "not allowed in cluster mode"];
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! Turns what XINFO STREAM says of a stream into its elements: the header, the entries, and with FULL the consumer groups.
+//! Converts the reply to XINFO STREAM into a stream's elements: the header, the entries, and with FULL the consumer groups.
 
 use super::source::Answer;
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use gramme_core::collection::groups::{Consumer, Group, Pending};
 use gramme_core::collection::{Edit, Elements, Kind, To};
 use gramme_core::{Dot, Stamp};
 
-/// Returns the elements of a stream with these entries. Servers before Redis 7 leave out the counters.
+/// Returns the elements of a stream with these entries. Servers before Redis 7 omit the counters.
 pub(super) fn edits(info: &Answer, entries: Answer) -> Option<Vec<Edit>> {
     let entry = |entry: Answer| {
         let [id, fields] = <[Answer; 2]>::try_from(entry.list()?).ok()?;
@@ -28,7 +28,7 @@ pub(super) fn edits(info: &Answer, entries: Answer) -> Option<Vec<Edit>> {
     Some(edits)
 }
 
-/// Whether a reply without FULL counts any groups.
+/// Returns whether a reply without FULL says that the stream has groups.
 pub(super) fn omits_groups(info: &Answer) -> bool {
     natural(info.field("groups")).is_some_and(|count| count > 0)
 }
@@ -38,7 +38,7 @@ fn add_group(info: &Answer, edits: &mut Vec<Edit>) -> Option<()> {
     let group = Group { name, position, entries_read: natural(info.field("entries-read")), epoch: 0 };
     edits.push(group.put());
     for consumer in items(info.field("consumers")?)? {
-        // Before Redis 7.2 a consumer has only one time, and a dump of it gives that for both.
+        // Before Redis 7.2 a consumer has only one timestamp, and its dump reports that for both.
         let seen = consumer.field("seen-time");
         let [seen_ms, active_ms] = [seen, consumer.field("active-time").or(seen)].map(natural);
         let times = Consumer { seen_ms: seen_ms.unwrap_or(0), active_ms };
@@ -54,7 +54,7 @@ fn add_group(info: &Answer, edits: &mut Vec<Edit>) -> Option<()> {
     Some(())
 }
 
-/// Returns the stream as a cluster of formats 2 stores it: without counters and groups.
+/// Returns the stream as a cluster at format level 2 stores it: without counters and groups.
 pub(super) fn without_groups(stream: &Elements) -> Elements {
     let header = Header { last_id: entries::last_id(stream), ..Header::default() };
     let all = stream.iter_from(entries::position(stream, Some(Id::ZERO)));
@@ -74,7 +74,7 @@ fn text(answer: &Answer) -> Option<Bytes> {
     answer.clone().text()
 }
 
-/// Redis has -1 or null for a number that it does not know.
+/// Redis reports an unknown number as -1 or null.
 fn natural(answer: Option<&Answer>) -> Option<u64> {
     answer?.number()?.try_into().ok()
 }

@@ -1,4 +1,4 @@
-//! Parses what a Redis Cluster says about its nodes: the reply to CLUSTER NODES, and the errors MOVED and ASK.
+//! Parses a Redis Cluster's topology: the reply to CLUSTER NODES, and MOVED and ASK errors.
 
 use super::Address;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub(super) struct Topology {
     /// The masters that own or receive slots.
     pub(super) masters: Vec<Address>,
-    /// Every HOST:PORT under which an earlier import may have known a node, also a replica or a failed one.
+    /// Every HOST:PORT by which an earlier import may have known a node, including replicas and failed nodes.
     pub(super) names: Vec<String>,
     /// The slots of each master, by its id.
     slots: BTreeMap<String, Vec<String>>,
@@ -23,7 +23,7 @@ impl Topology {
             let [id, endpoint, flags, _master, _ping, _pong, _epoch, _link, slots @ ..] = &words[..] else {
                 return None;
             };
-            // IP:PORT@BUS_PORT,HOSTNAME, of which older servers leave out the end.
+            // IP:PORT@BUS_PORT,HOSTNAME. Older servers omit the last parts.
             let mut parts = endpoint.split(',');
             let (ip, port) = parts.next()?.split('@').next()?.rsplit_once(':')?;
             let port = port.parse().ok()?;
@@ -36,7 +36,7 @@ impl Topology {
             topology.slots.insert((*id).to_owned(), slots.iter().map(|slot| (*slot).to_owned()).collect());
             topology.masters.push(match by_name {
                 _ if flags.split(',').any(|flag| flag == "myself") => seed.clone(),
-                // Certificates are made for names.
+                // Certificates are issued for host names.
                 Some(by_name) if seed.is_tls => by_name,
                 _ => by_ip,
             });
@@ -50,12 +50,12 @@ impl Topology {
     }
 }
 
-/// The node to which a server sends the client for a key.
+/// The target of a MOVED or ASK redirect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Redirect {
     pub(super) host: String,
     pub(super) port: u16,
-    /// Whether the slot is still moving there, so that commands need ASKING.
+    /// Whether the slot is still migrating there, so that commands need ASKING.
     pub(super) is_ask: bool,
 }
 

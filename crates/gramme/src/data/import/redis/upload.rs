@@ -1,5 +1,5 @@
-//! Sends rows to the cluster in batches, several at a time. The cluster changes a key only for the source whose import wrote it last,
-//! its *owner*. A source may have had several addresses, so rows that the cluster keeps out are sent again for each other address.
+//! Sends rows to the cluster in concurrent batches. The cluster changes a key only for its *owner*: the source whose import last wrote it.
+//! A source may have had several addresses, so rejected rows are resent for each of its other addresses.
 
 use super::copy::{Value, encode_row};
 use super::report::{Difference, KeyName, Report};
@@ -39,7 +39,7 @@ struct Outcome {
     is_delete: bool,
     rows: u64,
     changed: u64,
-    /// The keys that somebody else wrote last.
+    /// The keys that someone else wrote last.
     kept: Vec<KeyName>,
     failed: Vec<String>,
 }
@@ -77,7 +77,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Sends the rows so far, and waits until the cluster has all.
+    /// Sends the buffered rows, and waits for all batches to finish.
     pub(super) async fn flush(&mut self, report: &mut Report) -> Result<(), Failure> {
         self.send(false, report).await?;
         self.send(true, report).await?;
@@ -97,7 +97,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Waits until at most so many batches are in flight.
+    /// Waits until at most this many batches are in flight.
     async fn wait_until(&mut self, batches: usize, report: &mut Report) -> Result<(), Failure> {
         while self.in_flight.len() > batches {
             let Some(outcome) = self.in_flight.join_next().await else { break };
@@ -157,7 +157,7 @@ async fn send_with_retries(
     let mut waits = Waits::new();
     loop {
         let reply = client.give_back(body.clone(), owner).await;
-        // A further attempt finds the keys unchanged that this one has written.
+        // Count this attempt's changes now: a retry would find those keys unchanged.
         *changed += reply.as_ref().ok().and_then(|reply| reply["changed"].as_u64()).unwrap_or(0);
         let is_transient =
             reply.as_ref().map_or_else(Error::is_retryable, |reply| retryable(reply).is_some());
@@ -167,7 +167,7 @@ async fn send_with_retries(
     }
 }
 
-/// Returns the keys that the reply lists under `list`, each with its entry. They must be as many as it says under `count`.
+/// Returns the keys in the response's `list` field, each with its entry. Fails unless their number matches the `count` field.
 fn named_keys<'j>(reply: &'j Json, count: &str, list: &str) -> Result<Vec<(KeyName, &'j Json)>, Failure> {
     let named = |entry: &'j Json| {
         let database = BUCKETS_OF_DATABASES.iter().position(|bucket| entry["bucket"] == *bucket)?;
@@ -192,7 +192,7 @@ fn stopped(why: impl std::fmt::Display) -> Failure {
     Failure::failed(format!("{why}; import again to go on"))
 }
 
-/// A node names at most this many of the keys that it has left out.
+/// A node lists at most this many skipped keys in a response.
 const BATCH_ROWS: usize = 100;
 const BATCH_BYTES: usize = 1 << 20;
 const IN_FLIGHT_MAX: usize = 4;

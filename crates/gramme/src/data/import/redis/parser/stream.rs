@@ -1,4 +1,4 @@
-//! Gathers what a dump has of a stream beside its entries, and writes it as XINFO STREAM FULL would.
+//! Collects a stream's metadata and consumer groups from a dump, and encodes them like the reply to XINFO STREAM FULL.
 
 use super::Parts;
 use librdb::{StreamConsumerMeta, StreamGroupMeta, StreamId, StreamMeta, StreamPendingEntry};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub(super) struct StreamInfo {
     fields: Parts,
     groups: Parts,
-    /// The group that is being parsed. A dump has its pending entries first, and then each consumer with the ids that it owns.
+    /// The group that is being parsed. A dump lists its pending entries first, and then each consumer with the ids that it owns.
     group: Option<Group>,
 }
 
@@ -52,7 +52,7 @@ impl StreamInfo {
         group.consumer = name.to_vec();
     }
 
-    /// Gives a pending entry to the consumer that is being parsed.
+    /// Assigns a pending entry to the consumer that is being parsed.
     pub(super) fn assign(&mut self, id: &StreamId) {
         if let Some(group) = &mut self.group
             && let Some(entry) = group.unowned.remove(&(id.ms, id.seq))
@@ -65,7 +65,7 @@ impl StreamInfo {
         let Some(Group { mut fields, consumers, mut pending, unowned, .. }) = self.group.take() else {
             return;
         };
-        // Later releases of Redis let a consumer give an entry back. It stays pending, so that another one can claim it.
+        // Newer Redis releases let a consumer release an entry. It stays pending, so that another consumer can claim it.
         unowned.values().for_each(|entry| pending.list(&row(entry, b"")));
         fields.name("pending").list(&pending);
         fields.name("consumers").list(&consumers);
