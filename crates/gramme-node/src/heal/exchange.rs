@@ -1,20 +1,19 @@
-//! Makes the copies of a partition equal without any client request. Every few seconds the homes compare which writes
-//! they have seen, and each home pulls the writes that it lacks (`docs/protocol.md#anti-entropy`).
+//! Anti-entropy: brings the replicas of a partition in sync without client requests. Every few seconds the homes compare their seen clocks,
+//! and each pulls the writes that it lacks (`docs/protocol.md#anti-entropy`).
 //!
 //! ```text
-//! compare   one small message per peer, with digests of the seen clocks of all shared partitions. The answer has
-//!           the clocks that differ, and what the answering node remembers of the asking one
-//! ask       a home that lacks something begins a pull session. Page by page, it gets every record with a write that it
-//!           has not seen. Once all of it is on its disk, it adds the sender's seen clock to its own
-//! give      the sender's side of a pull session
-//! refill    a home that has lost something pulls everything from every other home, until its copy is complete again
+//! compare   sends each peer one small message with digests of the seen clocks of all shared partitions. The reply has
+//!           the clocks that differ, and what the peer remembers about this node
+//! receive   the receiver's side of a pull session. It gets every record with a write that it has not seen, page by
+//!           page. Once all are durable, it adds the sender's seen clock to its own
+//! send      the sender's side of a pull session
+//! refill    after data loss, a home pulls everything from every other home until its replica is complete again
 //! ```
 //!
-//! Invariant: a home adds a sender's seen clock to its own only when the whole session is on its disk. If the session
-//! breaks off, the home keeps the records that it has, but does not count the sender's writes as seen.
+//! Invariant: a home adds a sender's seen clock to its own only when the entire session is durable. If the session is interrupted, the home
+//! keeps the records that arrived, but does not count the sender's writes as seen.
 //!
-//! Seen clocks do not show that a disk has later lost a record without an error. Hash trees find such records
-//! ([`crate::heal::trees`]).
+//! Seen clocks cannot reveal a record that a disk has silently lost. Merkle trees find those ([`crate::heal::trees`]).
 
 mod ask;
 mod compare;
@@ -41,7 +40,7 @@ pub(crate) fn compare_now(node: &Node) {
     });
 }
 
-/// Compares seen clocks with every peer every few seconds, for as long as the shard lives.
+/// Compares seen clocks with every peer every few seconds, forever.
 pub(crate) async fn for_ever(node: Node) {
     loop {
         node.rest(EXCHANGE_MS).await;
@@ -53,8 +52,7 @@ pub(crate) async fn for_ever(node: Node) {
     }
 }
 
-/// Begins to fill the copies of the partitions of which this node has become a home: asks the other homes for their
-/// data at once.
+/// Starts pulling the partitions of which this node has become a home, without waiting for the next round.
 pub(crate) fn fill(node: &Node) {
     if node.0.options.exchange {
         refill::continue_all(node);
@@ -97,15 +95,14 @@ pub(crate) fn behind(node: &Node) -> Vec<Lag> {
     behind.iter().filter_map(of).collect()
 }
 
-/// Stores what the other homes have reported as durably seen, if enough time has passed. If a crash loses recent
-/// reports, tombstones only stay longer.
+/// Periodically persists what the other homes have reported as durably seen. If a crash loses recent reports, tombstones just stay longer.
 fn remember(node: &Node) {
     if !node.0.exchange.is_time_to_remember(node.0.env.now()) {
         return;
     }
     let rows: Vec<_> = node.homes().iter().filter_map(|(_, replica)| replica.members_to_save()).collect();
     if !rows.is_empty() {
-        // An error needs no report here: the store reports it itself.
+        // The store reports errors itself.
         let _ = node.0.store.append_plain(rows);
     }
 }

@@ -1,10 +1,9 @@
-//! Replaces expired values with tombstones, where homes cannot just remove them (`docs/protocol.md#clocks`): beside a
-//! value that lives, or while some home is away for long.
+//! Replaces expired values with tombstones where they cannot be reclaimed directly (`docs/protocol.md#clocks`): when they have a live
+//! sibling, or while a home is down for a long time.
 //!
-//! Every node reads an expired value as deleted at once, by its stored stamp and time to live. An ordinary write
-//! removes the value's bytes later: a home coordinates a tombstone that covers exactly the expired siblings. The first
-//! healthy home of the key does this, after a delay that differs from key to key. If it does not, the next home does a
-//! minute later.
+//! Reads on every node treat an expired value as deleted immediately, based on its stamp and TTL. Its bytes are removed later by an
+//! ordinary write: a home coordinates a tombstone that covers exactly the expired siblings. The key's first healthy home does this, after a
+//! delay that varies by key. If it does not, the next home does a minute later.
 
 use crate::coordinate;
 use crate::probe::Probe;
@@ -17,9 +16,8 @@ use gramme_core::{Key, PartitionId, merkle};
 use gramme_storage::EngineError;
 use std::time::Duration;
 
-/// Replaces the expired values of a key if it is this home's turn. Otherwise moves the key's entry in the list of
-/// records that may go to the time of its turn. `is_dead` says whether the record can go as it is once all homes have
-/// seen it.
+/// Replaces a key's expired values if that is due at this home. Otherwise reschedules the key's entry in the reclaim queue for when it is.
+/// `is_dead` means that the record can be reclaimed as it is, once all homes have seen it.
 pub(crate) async fn replace(
     node: &Node,
     partition: PartitionId,
@@ -35,11 +33,11 @@ pub(crate) async fn replace(
     let spread = u64::from(merkle::leaf_of(key.as_bytes(), merkle::DEPTH_MAX));
     let spread_ms = (5 * after_ms).saturating_mul(spread) >> 16;
     let held_back_ms = if is_dead { EXPIRY_HELD_BACK_MS } else { 0 };
-    // The homes before this one in the preference list have their turns first.
+    // Homes earlier in the preference list go first.
     let turn_ms = waits_for(node, partition) * AGAIN_MS;
     let at_ms = expired_ms + after_ms + spread_ms + held_back_ms + turn_ms;
     if env.time_ms() < at_ms {
-        // A record that may go as it is stays where it is in the list: it goes as soon as all homes have seen it.
+        // A dead record keeps its place in the queue, so that it is reclaimed as soon as all homes have seen it.
         if !is_dead {
             replica.strike(entry, Some((&key, at_ms.div_ceil(1000) as u32)))?;
         }
@@ -67,6 +65,5 @@ fn waits_for(node: &Node, partition: PartitionId) -> u64 {
     before.filter(|&&home| node.health(home) == Health::Up).count() as u64
 }
 
-/// How long each home has to replace a key's expired values before it is the next home's turn. Also how long a home
-/// waits after a failure before it looks at the key again.
+/// How long each home has to replace a key's expired values before the next home tries. Also the retry delay after a failure.
 const AGAIN_MS: u64 = 60_000;

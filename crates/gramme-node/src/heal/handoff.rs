@@ -1,17 +1,15 @@
-//! Hands hints over. Each second, and at once when a peer is connected again, a fallback asks the homes of each of its
-//! hint stores whether they have durably seen every write in the store. If a home has not, it first pulls what it
-//! lacks, and then answers yes (the paper, 4.6; `docs/protocol.md#hints`).
+//! Hinted handoff (the paper, 4.6; `docs/protocol.md#hints`). Every second, and whenever a peer reconnects, a fallback asks the homes
+//! whether they have durably seen every write in each of its hint stores. A home that has not first pulls what it lacks, and then confirms.
 //!
 //! ```text
 //! fallback  Offer(seen clock) ──▶ home: lacks some ──▶ pull session ──▶ durable ──▶ covered
 //! every home has covered what is there *now* ──▶ the store is destroyed whole
 //! ```
 //!
-//! The fallback first asks the homes that its hints are for, and the other homes only once those have everything. So
-//! while one home is away, the fallback does not ask the others again each second. Handoff keeps no state but the hint
-//! rows: if either side crashes, the next round begins from them.
+//! The fallback first asks the homes that its hints are for, and the others only once those have everything. This avoids polling the others
+//! every second while one home is down. The hint rows are the only state: if either side crashes, the next round starts from them.
 //!
-//! Handoff does not wait until the node is idle, and a fallback never drops a store before all homes have answered.
+//! Handoff does not wait until the node is idle, and a fallback never drops a store before all homes have confirmed.
 
 use crate::heal::{closing, exchange};
 use crate::probe::{Probe, Work};
@@ -28,15 +26,14 @@ use gramme_wire::{PeerReply, PeerRequest, PullOf, Reason};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Offers hints to the homes, round after round, for as long as the shard lives.
+/// Offers hints to the homes in rounds, forever.
 pub(crate) async fn for_ever(node: Node) {
     loop {
         // Waits until the next round is due, or until a peer has connected again.
         let (hints, next_at) = (&node.0.hints, node.0.env.now() + Duration::from_millis(HANDOFF_MS));
         node.until(next_at, &hints.hurried, || hints.hurry.take().then_some(())).await;
         let now = node.0.env.now();
-        // Ends the pull sessions that their askers have abandoned: an open session keeps its hint store from being
-        // destroyed.
+        // Ends abandoned pull sessions, because an open session keeps its hint store from being destroyed.
         node.0.exchange.end_sessions_left_alone(now);
         for (partition, store) in node.0.hints.all() {
             consider(&node, partition, &store);
@@ -44,7 +41,7 @@ pub(crate) async fn for_ever(node: Node) {
     }
 }
 
-/// Starts a round of handoff at once, because a peer has connected again.
+/// Starts a round of handoff immediately, because a peer has reconnected.
 pub(crate) fn came_back(node: &Node) {
     if !node.0.hints.is_empty() {
         node.0.hints.hurry();
@@ -55,7 +52,7 @@ pub(crate) fn came_back(node: &Node) {
 /// everything in it.
 fn consider(node: &Node, partition: PartitionId, store: &Rc<HintStore>) {
     if store.is_doomed() {
-        // An earlier removal has failed, perhaps because the disk had no room.
+        // An earlier removal has failed, perhaps because the disk was full.
         if store.stuck().is_some() {
             spawn_destroy(node, partition, store);
         }
@@ -135,8 +132,7 @@ async fn take_own(node: &Node, partition: PartitionId, theirs: &Seen) -> Result<
     Ok(is_whole && replica.join_seen(theirs, generation.number).await.map_err(disk)?)
 }
 
-/// Answers a fallback that offers its hints, or a former home that offers the data that it still has. This home first
-/// pulls what it lacks.
+/// Handles an offer of hints from a fallback, or of remaining data from a former home. Pulls what this home lacks before it replies.
 pub(crate) async fn offered(
     node: &Node,
     from: NodeId,

@@ -1,17 +1,15 @@
-//! Mends rows whose stored bytes cannot be read. A home refuses to read such a row, and never says "not found", until
-//! all other members have said what they hold of the key. Then the home overwrites the row with the join of their
-//! answers.
+//! Repairs rows whose stored bytes are unreadable. A home fails reads of such a row, and never reports "not found", until all other members
+//! have sent their records of the key. Then it overwrites the row with the join of those records.
 //!
-//! Invariant: a home overwrites a damaged row only after all other members have answered, and never with less than they
-//! hold together. The other homes that clients read from must have complete copies. A new home that is still being
-//! filled need not, since it may be waiting for this very row. Writes that only the damaged row had are lost. But an
-//! acknowledged write is durable on W nodes, so after one lost copy the others remain.
+//! Invariant: a damaged row is overwritten only after all other members have replied, and never with less than they hold together. The
+//! other homes that clients read from must have complete replicas. A new home that is still filling need not, since it may be waiting for
+//! this very row. Writes that only the damaged row had are lost, but an acknowledged write is durable on W nodes, so its other copies
+//! remain.
 //!
-//! If all other homes were declared lost, and one of them has come back, this home asks that one.
+//! If all other homes were declared lost and one of them has come back, the row is repaired from that one.
 //!
-//! If no other node has a copy, the home does not mend the row: it has nobody to ask, and an empty row would wrongly
-//! say that the key does not exist. Readers get an error that says that the row is damaged, and the next write of the
-//! key replaces the row.
+//! If no other node has a replica, the row is not repaired, because an empty row would wrongly imply that the key does not exist. Reads
+//! fail with an error that reports the damage, and the next write of the key replaces the row.
 
 pub(crate) mod names;
 
@@ -27,8 +25,8 @@ use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};
 use gramme_wire::{PeerReply, PeerRequest};
 use std::time::Duration;
 
-/// Mends one row after the other for as long as the shard lives. If a row cannot be mended yet, pauses, and tries all
-/// other damaged rows before it tries this one again.
+/// Repairs damaged rows one at a time, forever. If a row cannot be repaired yet, pauses, and tries all other damaged rows before retrying
+/// it.
 pub(crate) async fn for_ever(node: Node) {
     let mut last = Bytes::new();
     let mut told = false;
@@ -66,11 +64,11 @@ async fn mend(node: &Node, row: &Bytes) -> bool {
     }
 }
 
-/// Joins what all other members hold of a key, as a read does. Returns `None` unless all have answered and the homes
-/// that clients read from have complete copies. Fallbacks must answer too: a write that this home acknowledged may be
-/// on no other node than a fallback, as a hint. A home that is still being filled is asked like a fallback. The
-/// fallbacks are asked before the homes: if a fallback hands a hint over before it is asked, the home that took the
-/// hint then has the write in its answer.
+/// Joins the records that all other members hold for a key, as a read does. Returns `None` unless all have replied and the homes that
+/// clients read from have complete replicas.
+///
+/// Fallbacks must reply too, because the only other copy of an acknowledged write may be a hint. A home that is still filling is treated
+/// like a fallback. Fallbacks are asked before homes, so that a hint that is handed off in the meantime shows up in the home's reply.
 async fn held_elsewhere(node: &Node, partition: PartitionId, key: &Key) -> Option<Record> {
     let (homes, fallbacks): (Vec<NodeId>, Vec<NodeId>) =
         node.peers().partition(|&peer| node.layout().is_home(partition, peer));
@@ -84,8 +82,7 @@ async fn held_elsewhere(node: &Node, partition: PartitionId, key: &Key) -> Optio
     Some(fill(&replies, node.past_ms()).record)
 }
 
-/// Asks the homes of a key that were declared lost what they hold of it. Returns `None` if none of them answers with a
-/// complete copy.
+/// Reads a key from its homes that were declared lost. Returns `None` if none of them replies from a complete replica.
 async fn held_by_lost(node: &Node, partition: PartitionId, key: &Key) -> Option<Vec<(Record, Frontier)>> {
     let mut all = None;
     for lost in node.live().lost_homes(partition) {
@@ -96,8 +93,8 @@ async fn held_by_lost(node: &Node, partition: PartitionId, key: &Key) -> Option<
     all
 }
 
-/// Asks these peers what they hold of a key, and returns their records with their frontiers. Returns `None` unless each
-/// has answered. If `complete` is set, each must also have a complete copy.
+/// Reads a key from these peers, and returns their records and frontiers. Returns `None` unless all reply. If `complete` is set, each must
+/// also have a complete replica.
 async fn held_by(
     node: &Node,
     partition: PartitionId,

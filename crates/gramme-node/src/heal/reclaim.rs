@@ -1,21 +1,19 @@
-//! Removes what is deleted or has expired. Every few seconds a home computes the frontier up to which all homes have
-//! durably seen every write, and removes the records below it that hold nothing else (`docs/protocol.md#deletes`;
-//! [`gramme_core::reclaim`] has the rules).
+//! Reclaims tombstones and expired values. Every few seconds a home computes the frontier up to which all homes have durably seen every
+//! write, and removes the records below it that have no live value (`docs/protocol.md#deletes`; [`gramme_core::reclaim`] has the rules).
 //!
 //! ```text
-//! F     the frontier up to which every home reports that it has durably seen all writes
-//! R     this home's frontier. It grows to R ∨ F once all homes have also seen whatever any of them had seen when F was
-//!       computed. It applies at once to reads, to late copies and to records that are sent. It is durable no later than
-//!       the removals that it allows
-//! list  the records that may go, in the order in which the home looks at them ([`crate::replica`], `due`)
+//! F      the frontier up to which every home reports that it has durably seen all writes
+//! R      this home's frontier. It grows to R ∨ F once all homes have also seen whatever any of them had seen when F was
+//!        computed. It applies immediately to reads, to late copies and to outgoing records. It is durable no later than
+//!        the removals that it allows
+//! queue  the reclaim queue: the candidate records, in the order in which they are checked ([`crate::replica`], `due`)
 //! ```
 //!
 //! Invariant: the frontier that allows a row's removal is written in the same batch as the removal, or in an
 //! earlier one.
 //!
-//! While a home is down, or is being refilled after a loss, the frontier of its partitions does not advance, and
-//! `gramme status` names the home. While a pull session reads from this home, this home removes nothing: the asker
-//! would not receive a removed record, but would count the record's writes as seen at the end.
+//! While a home is down or refilling, the frontier of its partitions does not advance, and `gramme status` names the home. Nothing is
+//! reclaimed while a pull session reads from this home: the receiver would miss a removed record, but still count its writes as seen.
 
 use crate::heal::{closing, expiry};
 use crate::probe::{Probe, Work};
@@ -32,7 +30,7 @@ use gramme_storage::EngineError;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// Removes what is deleted or has expired, for as long as the shard lives. Large collections leave the memory in the same rounds.
+/// Reclaims tombstones and expired values, forever. The same rounds evict idle large collections from memory.
 pub(crate) async fn for_ever(node: Node) {
     let mut round = 0;
     loop {
@@ -49,9 +47,9 @@ pub(crate) async fn for_ever(node: Node) {
     }
 }
 
-/// Returns the nodes because of which a partition's frontier does not advance, as far as this node knows: homes that
-/// have reported nothing in their present generation, homes that are not connected, this node if its copy is
-/// incomplete, and nodes that must answer before a hole can be closed. Returns none if no tombstone waits.
+/// Returns the nodes that block a partition's frontier, as far as this node knows: homes that have not reported in their current
+/// generation, disconnected homes, this node if its replica is incomplete, and nodes that must reply before a hole can be closed. Empty if
+/// there are no tombstones.
 pub(crate) fn blocked_by(node: &Node, partition: PartitionId, replica: &Replica) -> Vec<NodeId> {
     if replica.due().tombstones() == 0 {
         return Vec::new();
@@ -68,7 +66,7 @@ pub(crate) fn blocked_by(node: &Node, partition: PartitionId, replica: &Replica)
     blocking
 }
 
-/// Returns the nodes because of which the frontier of any partition of this shard does not advance, each once.
+/// Returns the distinct nodes that block the frontier of any partition of this shard.
 pub(crate) fn all_blocked_by(node: &Node) -> Vec<NodeId> {
     let of = |(partition, replica): (PartitionId, Rc<Replica>)| blocked_by(node, partition, &replica);
     let members: BTreeSet<NodeId> = node.homes().into_iter().flat_map(of).collect();
@@ -92,8 +90,7 @@ async fn settled(node: &Node, partition: PartitionId, replica: &Replica) -> Resu
     Ok(replica.reclaim().settle(all, any).unwrap_or_default())
 }
 
-/// Looks at the records of a partition that may go now. In a partition where none waits, `even_if_quiet` says whether
-/// the frontier is to advance nevertheless.
+/// Checks a partition's records that are due for reclaiming. If none is due, the frontier advances only if `even_if_quiet` is set.
 async fn pass(
     node: &Node,
     partition: PartitionId,
@@ -130,7 +127,7 @@ async fn pass(
     next_s.map(drop)
 }
 
-/// Looks at the records whose entries come after `after`, up to the time `until_s`. Returns the time of the next entry.
+/// Checks the queue entries after `after`, up to the time `until_s`. Returns the time of the next entry.
 async fn look_at_all(
     node: &Node,
     partition: PartitionId,
@@ -160,8 +157,8 @@ async fn look_at_all(
     Ok(u32::MAX)
 }
 
-/// Goes through all records of a partition and lists those that may go some day. A home does this once if its directory
-/// comes from a program that kept no list, or if it has lost something.
+/// Rebuilds the reclaim queue by scanning all records of a partition. A home does this once after data loss, or if its directory comes from
+/// a release that kept no queue.
 async fn list_all(node: &Node, partition: PartitionId, replica: &Rc<Replica>) -> Result<(), EngineError> {
     let generation = replica.generation(node.0.directory.get());
     let mut pages = Pages::of(rows::row(partition.0, KIND_DATA, &[]), 256, RECLAIM_SLICE_BYTES as usize);

@@ -1,18 +1,14 @@
-//! Keeps a hash tree over every home partition of this shard, updates it with each write and compares it with the other
-//! homes every few minutes (the paper, 4.7; `docs/protocol.md#anti-entropy`). Seen clocks find what a replica never
-//! received. Trees find what clocks cannot show: a record that a disk lost without an error, a sibling that was removed
-//! at one home only, a value whose stored bytes have changed.
+//! Keeps a Merkle tree for each replica of this shard, updates it on every write, and compares it with the other homes every few minutes
+//! (the paper, 4.7; `docs/protocol.md#anti-entropy`). Seen clocks find writes that a replica never received. Trees find the rest: a record
+//! that a disk has silently lost, a sibling that only one home has removed, or a corrupt value.
 //!
-//! When a record changes, its partition's tree is updated in memory in the same step. The shard first builds the tree
-//! by reading the partition once, a page at a time ([`scan`]). To have the tree after a restart, the shard stores the
-//! tree in a row, the *checkpoint*, when the partition has had no writes for a while. The partition's next write
-//! empties that row in its own batch. So after any crash, a checkpoint that is not empty is valid. A partition without
-//! a valid checkpoint is read again. A position in the engine's log could not replace checkpoints: the engine promises
-//! no log that can be read from a position.
+//! The shard builds a tree by scanning the partition once, page by page ([`scan`]), and then updates it in memory together with each
+//! record. To survive a restart, the tree is saved in a row, the *checkpoint*, once the partition has been idle for a while. The
+//! partition's next write clears that row in the same batch, so a non-empty checkpoint is valid after any crash. A partition without one is
+//! scanned again. A log position could not replace checkpoints, because an engine need not have a log that can be replayed.
 //!
-//! Invariant: a tree is the sum of the hashes ([`gramme_core::merkle::Item`]) of all records of its partition, in their
-//! latest state, also if that is not yet durable. If a tree is ever wrong, that costs extra work but hides no
-//! difference: the slow scrub builds every tree anew and compares.
+//! Invariant: a tree is the sum of the hashes ([`gramme_core::merkle::Item`]) of all records of its partition in their latest state,
+//! durable or not. A wrong tree costs extra work but hides no difference, because the scrub rebuilds every tree and compares.
 //!
 //! A tree only shows which keys differ. The homes then read the records of these keys, and merge and verify them like
 //! any other records from a peer.
@@ -26,7 +22,7 @@ use crate::shard::Node;
 use gramme_core::limits::TREE_CHECKPOINT_MS;
 use std::time::Duration;
 
-/// Starts the tasks of a shard that build, store and compare hash trees.
+/// Starts the tasks of a shard that build, checkpoint and compare Merkle trees.
 pub(crate) fn begin(node: &Node) {
     let env = &node.0.env;
     env.spawn("trees", scan::for_ever(node.clone()));
@@ -34,8 +30,7 @@ pub(crate) fn begin(node: &Node) {
     env.spawn("audits", audit::for_ever(node.clone()));
 }
 
-/// Stores all trees as checkpoints when the node is shut down normally, so that its next start need not read the
-/// partitions.
+/// Checkpoints all trees on a clean shutdown, so that the next start need not scan the partitions.
 pub(crate) fn checkpoint_all(node: &Node) {
     let rows = node.0.trees.checkpoints(true, usize::MAX);
     // If the store refuses, the next start builds the trees again.

@@ -1,14 +1,13 @@
-//! The asking side of a pull session. The asker merges every page and waits until it is on disk. Only at the end does
-//! it add `sigma`, the seen clock that the sender had at the beginning, to its own (`docs/protocol.md#anti-entropy`).
+//! The receiver's side of a pull session. It merges each page and waits until it is durable. Only at the end does it add `sigma`, the
+//! sender's seen clock at the start of the session, to its own (`docs/protocol.md#anti-entropy`).
 //!
 //! ```text
 //! Pull ──▶ page, sigma, session ──▶ merge, durable ──▶ PullMore ──▶ page ──▶ … ──▶ last page ──▶ join sigma
 //!                                     any break: the records stay, sigma is forgotten
 //! ```
 //!
-//! The asker skips a broken record, and does not count the writes in the record's clock as seen. A shard runs only a
-//! few sessions at a time, and only one for each combination of partition, peer and [`PullOf`]. Each page waits for a
-//! slice of background work.
+//! The receiver skips a broken record, and does not count the writes in its clock as seen. A shard runs only a few sessions at a time, and
+//! at most one per partition, peer and [`PullOf`]. Each page waits for a slice of the background budget.
 
 use crate::heal::closing;
 use crate::heal::exchange::refill;
@@ -25,7 +24,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How many records a complete session has transferred.
+/// What a completed session has transferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Brought {
     pub(crate) records: u64,
@@ -34,8 +33,8 @@ pub(crate) struct Brought {
     pub(crate) broken: u64,
 }
 
-/// Begins as many of the wanted sessions as may run. While the disk has no room, none may: what is missing here takes
-/// room, and fallbacks hand over deletes.
+/// Starts as many of the queued sessions as the limit allows. Starts none while the disk is full: missing records need disk space, and
+/// deletes still arrive by hinted handoff.
 pub(crate) fn next(node: &Node) {
     if node.0.store.is_full() {
         return;
@@ -50,7 +49,7 @@ pub(crate) fn next(node: &Node) {
         if waits_for_memory(node, partition) {
             continue;
         }
-        // While transfers are paused, a new home does not begin to pull. The next round asks for this session again.
+        // While transfers are paused, a new home does not start pulling. The next round queues this session again.
         if full && replica.is_filling() && node.0.transfers.paused.get() {
             continue;
         }
@@ -64,8 +63,7 @@ pub(crate) fn next(node: &Node) {
             }
             drop(place);
             next(&asker);
-            // The peer may have refused because it does not know yet that this node is a new home. So this node asks it
-            // again soon.
+            // The peer may have refused only because it does not yet know that this node is a new home, so retry soon.
             if full && result.is_err() && replica.is_filling() {
                 again(&asker, partition, peer).await;
             }
@@ -73,16 +71,15 @@ pub(crate) fn next(node: &Node) {
     }
 }
 
-/// Whether a session should wait until there is memory for what it brings. A node that is out of memory still pulls now and then:
-/// it needs the deletes that it has missed, and no home can remove a tombstone before all have seen it.
+/// Whether a session should be delayed for lack of memory. A node that is out of memory still pulls occasionally: it needs the deletes that
+/// it has missed, and no home can reclaim a tombstone before all have seen it.
 fn waits_for_memory(node: &Node, partition: PartitionId) -> bool {
     let refused_at = node.0.exchange.out_of_memory_at.borrow().get(&partition).copied();
     let was_refused = refused_at.is_some_and(|at| node.0.env.now().since(at) < OUT_OF_MEMORY_PAUSE);
     was_refused && node.0.store.is_under(Pressure::Critical)
 }
 
-/// Asks for a failed session again after a pause. Does nothing if another call is already waiting to ask for the same
-/// session.
+/// Queues a failed session again after a delay, unless a retry is already pending.
 async fn again(node: &Node, partition: PartitionId, peer: NodeId) {
     if !node.0.exchange.resting.borrow_mut().insert((partition, peer)) {
         return;
@@ -93,8 +90,8 @@ async fn again(node: &Node, partition: PartitionId, peer: NodeId) {
     next(node);
 }
 
-/// Pulls the records of a partition that a peer has and this home has not seen. If the session breaks, the home keeps
-/// what has arrived, and counts nothing as seen.
+/// Pulls the records of a partition that a peer has and this home has not seen. If the session fails, the home keeps what has arrived, but
+/// counts nothing as seen.
 pub(crate) async fn pull(
     node: &Node,
     partition: PartitionId,
@@ -131,7 +128,7 @@ impl Drop for PullSlot {
     }
 }
 
-/// The asker's state of one session.
+/// The receiver's state of one session.
 struct Asking<'a> {
     node: &'a Node,
     replica: &'a Rc<Replica>,
@@ -140,12 +137,11 @@ struct Asking<'a> {
     work: Work,
     /// The seen clock that the sender had at the beginning, without the writes in the clocks of broken records.
     sigma: Seen,
-    /// Whether a record could not be read or decoded at all. Nobody knows which writes it had, so no write in `sigma`
-    /// may count as seen.
+    /// Whether a record could not be read or decoded at all. Its writes are then unknown, so no write in `sigma` may count as seen.
     blind: bool,
     /// Whether a record was refused because it has a void dot.
     void: bool,
-    /// Whether this home's own disk failed, its memory was full or elements did not come, so that a record is still missing here.
+    /// Whether a record is still missing here because of a local disk error, a lack of memory, or a failed fetch of its elements.
     unsaved: bool,
     brought: Brought,
 }
@@ -194,8 +190,7 @@ async fn run(
         let records = asking.merge_all(&page.pulled, &page.frontier).await?;
         if full {
             node.0.transfers.came(partition, &page.pulled, node.0.env.now());
-            // `settle` reads this home's rows from the engine. Waits first until all merged records are durable, so
-            // that the engine shows them.
+            // `settle` scans the engine, which shows the merged records only once they are durable.
             node.0.store.wait_all().await.map_err(disk)?;
             let sound = page.unreadable == 0;
             asking.settle(after.as_ref(), page.next.as_ref(), &records, &page.frontier, sound).await?;
@@ -228,16 +223,16 @@ async fn run(
         return Err(Reason::Void);
     }
     if full {
-        // This home has removed what the sender has reclaimed. With the sender's frontier, it also refuses late copies
-        // of that.
+        // This home has purged what the sender has reclaimed. Adopting the sender's frontier makes it reject late copies of those writes
+        // too.
         replica.advance_frontier(&frontier).map_err(disk)?;
     }
     node.0.exchange.caught_up(replica, partition, peer);
     Ok(asking.brought)
 }
 
-/// Exists while a full session runs. From the first page on, the home drops copies from other nodes that are late by
-/// the sender's frontier. The drop of this value ends that.
+/// A guard for a full session. From the first page until the guard is dropped, the home discards records from other nodes that are stale
+/// according to the sender's frontier.
 struct Filling<'a> {
     replica: &'a Replica,
     peer: NodeId,
@@ -279,7 +274,7 @@ impl Asking<'_> {
             let held =
                 self.node.0.store.base(&self.replica.row(&key)).map_or(0, |held| held.bytes() as usize);
             let merged = self.merge(&key, record, frontier).await;
-            // The elements that were fetched count afterwards, since the sender keeps their state only for a moment.
+            // Fetched elements are charged to the budget afterwards, because the sender keeps their state only briefly.
             let fetched =
                 decoded.as_ref().filter(|it| it.summaries().next().is_some()).map_or(0, element_bytes);
             if fetched > held {
@@ -318,7 +313,7 @@ impl Asking<'_> {
         Ok(records)
     }
 
-    /// Merges one record. While the store has no room, tries again after a pause.
+    /// Merges one record, retrying after a pause while the store is overloaded.
     async fn merge(&self, key: &Key, record: &bytes::Bytes, frontier: &Frontier) -> Result<(), Reason> {
         for _ in 0..ROOM_TRIES {
             let incoming = fetch::receive(self.node, self.peer, self.partition, key, record, &[]).await?;
@@ -333,7 +328,7 @@ impl Asking<'_> {
         Err(Reason::Overloaded)
     }
 
-    /// A step of a refill: compares a page with all rows that this home has between the page's first and last key.
+    /// The purge step of a refill: compares a page with all local rows in the page's key range.
     async fn settle(
         &self,
         from: Option<&Key>,
@@ -346,8 +341,8 @@ impl Asking<'_> {
         let mut pages = Pages::of(prefix.clone(), 256, 1 << 20).after(from.map(|key| self.replica.row(key)));
         while let Some(page) = pages.next(|scan| self.node.0.store.scan(scan)).await.map_err(disk)? {
             if page.damaged {
-                // The page lacks rows, so this session cannot remove old values from them. The cache must not show such
-                // values either. Without it, a read finds the damage, and the row is mended from the other homes.
+                // Rows are missing from the page, so this session cannot purge their old values. Evict them from the cache as well: a read
+                // then finds the damage, and the row is repaired from the other homes.
                 self.node.0.store.forget_all_cached(&prefix);
             }
             for (row, _) in &page.rows {
@@ -376,10 +371,10 @@ impl Asking<'_> {
 
 /// How long a new home waits after a failed session before it asks the same peer again.
 const AGAIN: Duration = Duration::from_millis(300);
-/// How long a node that is out of memory waits before it pulls a partition again whose records it had to refuse.
+/// How long a node waits before it pulls a partition again after refusing its records for lack of memory.
 const OUT_OF_MEMORY_PAUSE: Duration = Duration::from_secs(10);
-/// How many bytes are merged before the asker waits for the next slice of background work.
+/// How many bytes are merged before the receiver waits for the next slice of the background budget.
 const SLICE_BYTES: u64 = 64 << 10;
-/// How often a merge is tried while the store has no room, and the pause between two tries.
+/// How often a merge is attempted while the store is overloaded, and the pause between attempts.
 const ROOM_TRIES: usize = 200;
 const ROOM_PAUSE: Duration = Duration::from_millis(20);

@@ -1,10 +1,10 @@
-//! Compares seen clocks with other homes: in each round, one message with digests to each peer, and the peer's answer.
+//! Compares seen clocks with other homes. Each round is one message of digests to each peer, and its reply.
 //!
-//! Invariant: a node tells others of a seen clock, as a digest or in full, only once that clock is durable. So if two
-//! digests are equal, each side knows what the other has durably seen.
+//! Invariant: a node reports a seen clock, as a digest or in full, only once it is durable. So if two digests are equal, each side knows
+//! what the other has durably seen.
 //!
-//! Under load two clocks are seldom equal, since writes are on their way. So a home pulls only if it still lacks
-//! something that it lacked in the round before. On a new connection it pulls at once.
+//! Under load, writes in flight mean that two clocks are rarely equal. So a home pulls only if it still lacks something that it lacked in
+//! the previous round. On a new connection it pulls immediately.
 
 use crate::heal::closing;
 use crate::heal::exchange::{ask, refill};
@@ -54,7 +54,7 @@ pub(crate) async fn compare(node: &Node, peers: &[NodeId], first: bool) {
     }
 }
 
-/// Answers a peer that has sent digests. Every shard answers for the partitions that it owns.
+/// Replies to a peer's digests. Each shard replies for its own partitions.
 pub(crate) fn answer(node: &Node, from: NodeId, correlation: u64, digests: &[Digest]) {
     node.0.exchange.told_generations(from, digests.iter().map(|digest| digest.generation));
     let compared: Vec<Compared> = digests.iter().filter_map(|digest| look(node, from, *digest)).collect();
@@ -70,7 +70,7 @@ pub(crate) fn answer(node: &Node, from: NodeId, correlation: u64, digests: &[Dig
             let body = PeerReply::Digests { compared: part.to_vec() }.into();
             let sent_ns = node.0.env.now().0;
             let partition = Message::NO_PARTITION;
-            // If the answer cannot be sent, the peer asks again in the next round.
+            // If the reply cannot be sent, the peer asks again in the next round.
             let _ = node.0.env.send(from, Message { correlation, partition, remaining_us: 0, sent_ns, body });
         }
     });
@@ -95,8 +95,8 @@ fn look(node: &Node, from: NodeId, digest: Digest) -> Option<Compared> {
     Some(Compared { partition, generation, difference })
 }
 
-/// Handles a peer's answer to this shard's digests. Notes what the peer has seen, and pulls what is missing here.
-/// Begins a refill if the peer remembers writes or a later generation of this home's copy that the copy does not know.
+/// Handles a peer's reply to this shard's digests: records what the peer has seen, and pulls what is missing here. Starts a refill if the
+/// peer remembers writes or a later generation that this replica does not know.
 pub(crate) fn answered(node: &Node, from: NodeId, correlation: u64, compared: Vec<Compared>) {
     let exchange = &node.0.exchange;
     let Some((first, mut told)) = exchange.answered(from, correlation, &compared) else { return };
@@ -136,7 +136,7 @@ pub(crate) fn answered(node: &Node, from: NodeId, correlation: u64, compared: Ve
         }
         if told {
             replica.verified_by(from);
-            // Ends the verification now. Later a ring change may have added homes that have yet to answer.
+            // Ends the verification now, before a ring change can add homes that have not replied yet.
             node.is_verified(&replica);
         }
     }
@@ -159,5 +159,5 @@ fn co_home(node: &Node, partition: PartitionId, peer: NodeId) -> Option<Rc<Repli
     node.home(partition).filter(|_| node.live().is_counted_home(partition, peer))
 }
 
-/// The most partitions in one answer. With seen clocks of the usual size, that is a few tens of kilobytes.
+/// The maximum number of partitions per reply. With typical seen clocks, that is a few tens of kilobytes.
 const COMPARED_MAX: usize = 256;

@@ -1,12 +1,10 @@
-//! The sending side of a pull session. At the start the sender notes its seen clock and its frontier, and waits until
-//! both are on disk. Then it sends, page by page, every record with a write that the asker has not seen
-//! (`docs/protocol.md#anti-entropy`).
+//! The sender's side of a pull session. The sender snapshots its seen clock and frontier, and waits until both are durable. Then it sends,
+//! page by page, every record with a write that the receiver has not seen (`docs/protocol.md#anti-entropy`).
 //!
-//! Each page has the records as they are when the page is made. That is enough, since a newer state of a record also
-//! covers the writes of the older one. But no record may be *removed* while a session is open:
-//! [`Replica::is_serving_session`].
+//! Each page holds the records' current state. That suffices, because a newer state of a record covers the writes of an older one. But no
+//! record may be *removed* while a session is open: see [`Replica::is_serving_session`].
 //!
-//! Invariant: the number of open sessions is limited, and a session that its asker abandons times out.
+//! Invariant: the number of open sessions is bounded, and an abandoned session times out.
 
 use crate::data_state::DataState;
 use crate::probe::Probe;
@@ -24,7 +22,7 @@ use gramme_wire::{Generation, PeerReply, PeerRequest, PullOf, PullPage, Pulled, 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// Begins a session for a peer that asks for one. `ask` is a [`PeerRequest::Pull`].
+/// Opens a session for a peer. `request` is a [`PeerRequest::Pull`].
 pub(crate) async fn begin(
     node: &Node,
     from: NodeId,
@@ -42,12 +40,10 @@ pub(crate) async fn begin(
     if partition.0 as usize >= live.partitions() || !is_home() {
         return Err(Reason::Unsuitable);
     }
-    // While a session reads a hint store, the store is not destroyed. Otherwise the asker would count hints as seen
-    // that it never received.
+    // Keeps the hint store from being destroyed during the session. Otherwise the receiver would count hints that it never got as seen.
     let reading = if of == PullOf::Hints { node.0.hints.read(partition) } else { None };
     let found = match of {
-        // The asker may still use a cancelled layout, by which this node was a home. It then waits for this node's
-        // data.
+        // The receiver may still use a cancelled layout in which this node was a home, and then waits for this node's data.
         PullOf::Home if full => node.home(partition).or_else(|| node.former_home(partition)),
         PullOf::Home => node.home(partition),
         PullOf::Hints => reading.as_ref().map(Keeping::replica).cloned(),
@@ -58,8 +54,8 @@ pub(crate) async fn begin(
         return if is_all { Ok(nothing(node)) } else { Err(Reason::Unsuitable) };
     };
     let is_home = of == PullOf::Home && node.home(partition).is_some();
-    // After a start, this home vouches for no frontier until the other homes have said what they remember of its copy.
-    // Without a frontier, the asker could not tell records that this home has removed from records that it never had.
+    // After a restart, this home vouches for no frontier until the other homes have verified its replica. Without a frontier, the receiver
+    // could not distinguish records that this home has reclaimed from those that it never had.
     if full && is_home && !node.is_verified(&replica) {
         return Err(Reason::Unsuitable);
     }
@@ -79,8 +75,8 @@ pub(crate) async fn begin(
         _ => Frontier::none(),
     };
     let directory = if is_home { node.0.directory.get() } else { DataState::Unverified };
-    // Waits until all appended writes are durable. Only then may the asker be told of them, and only then does a scan
-    // return them all.
+    // Waits until all appended writes are durable. Only then may they be reported to the receiver, and only then does a scan return them
+    // all.
     let (generation, sigma) = replica.durably_seen(directory).await.map_err(disk)?;
     let kind = if of == PullOf::Hints { KIND_HINT } else { KIND_DATA };
     let prefix = rows::row(partition.0, kind, &[]);
@@ -106,8 +102,8 @@ pub(crate) async fn begin(
     page(node, number, Rc::new(session), None, Some(sigma)).await
 }
 
-/// Returns an empty session, because this node is no longer a home and has deleted its data. It deleted the data only
-/// after every home, also the asker, had all of it.
+/// Returns an empty session, for a former home that has deleted its data. It did so only after every home, including the receiver, had all
+/// of it.
 fn nothing(node: &Node) -> PeerReply {
     PeerReply::Pull(PullPage {
         session: node.0.env.random(),
@@ -120,7 +116,7 @@ fn nothing(node: &Node) -> PeerReply {
     })
 }
 
-/// Sends the asker of a session its next page.
+/// Returns the next page of a session.
 pub(crate) async fn more(node: &Node, from: NodeId, number: u64, after: Key) -> Result<PeerReply, Reason> {
     match node.0.exchange.session(number, from, node.0.env.now()) {
         Some(session) => page(node, number, session, Some(after), None).await,
@@ -219,9 +215,9 @@ async fn of_scan(node: &Node, session: &Session, after: Option<&Key>) -> Result<
         let Ok(key) = Key::from_joined(rows::rest(&row)) else {
             made.unreadable += 1;
             if at + 1 == last && found.more {
-                // The next page cannot begin after a row whose key is garbled. It begins after the last good key, reads
-                // this row again, and skips it.
-                let nameless = || EngineError::Corrupt("no row of a page has a name".to_string());
+                // The next page cannot start after a row whose key is corrupt. It starts after the last valid key, reads this row again,
+                // and skips it.
+                let nameless = || EngineError::Corrupt("no row in the page has a valid key".to_string());
                 made.next = Some(named.ok_or_else(nameless)?);
                 break;
             }
@@ -235,7 +231,7 @@ async fn of_scan(node: &Node, session: &Session, after: Option<&Key>) -> Result<
         };
         match held {
             Some((record, encoded)) if !encoded.is_empty() && session.wants(&record) => {
-                // The asker will fetch the elements of a large collection, so they must be readable.
+                // The receiver will fetch the elements of a large collection, so they must be readable.
                 let found = match record.summaries().next() {
                     Some(_) => {
                         node.0.store.durable(&row).await.map(|it| (it.encoded.clone(), it.element_bytes()))
@@ -255,7 +251,7 @@ async fn of_scan(node: &Node, session: &Session, after: Option<&Key>) -> Result<
             }
             Some(_) => {}
             None => {
-                node.0.store.damaged(&row, "a record that was to be given to a peer".to_string());
+                node.0.store.damaged(&row, "a record that was to be sent to a peer".to_string());
                 made.unreadable += 1;
             }
         }

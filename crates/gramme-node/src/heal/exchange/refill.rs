@@ -1,8 +1,7 @@
-//! Completes the copy of a home that has lost something or is new: the home pulls all records from every other home,
-//! also those that it has already. If another home is down, the refill waits for it, and `gramme status` shows that.
-//! When the other home is connected again, this home asks it at once.
+//! Rebuilds a replica that is new or has lost data. The home pulls all records from every other home, including those that it already has.
+//! If another home is down, the refill waits for it, which `gramme status` shows, and resumes as soon as it reconnects.
 //!
-//! Two homes that have both lost something also pull from each other. So each gets back what the other one still has.
+//! Two homes that have both lost data also pull from each other, so each recovers what the other still has.
 
 use crate::heal::exchange::ask;
 use crate::probe::Probe;
@@ -11,8 +10,8 @@ use crate::shard::Node;
 use gramme_core::{NodeId, PartitionId};
 use std::rc::Rc;
 
-/// Continues all refills of this shard: asks the connected homes from which a copy still has to pull. If a copy has
-/// pulled from every other home, marks it as complete: the node may have crashed before that was durable.
+/// Resumes all refills of this shard, by pulling from the connected homes that are still outstanding. A replica that has pulled from every
+/// other home is marked complete, in case the node crashed before that mark was durable.
 pub(crate) fn continue_all(node: &Node) {
     for (partition, replica) in node.homes() {
         let co_homes = node.co_homes(partition);
@@ -35,10 +34,11 @@ pub(crate) fn continue_all(node: &Node) {
     ask::next(node);
 }
 
-/// Ends the refills of copies that have no other home to pull from: with N = 1, or if all others were declared lost. What only
-/// this node had is gone.
+/// Ends the refills of replicas that have no other home to pull from, because N = 1 or all others were declared lost. Data that only this
+/// node had is gone.
 ///
-/// Call this some time after the start: a node may have lost the layout that names the other homes, and gets it from its peers.
+/// Do not call this right at startup: the node may have lost the layout that names the other homes, and needs time to get it from its
+/// peers.
 pub(crate) fn end_without_others(node: &Node) {
     let is_alone = |(partition, replica): &(PartitionId, Rc<Replica>)| {
         replica.is_incomplete() && node.co_homes(*partition).is_empty()

@@ -1,11 +1,11 @@
-//! Finds out which rows cannot be read. A damaged page does not say which keys it lacks, and a row is mended only once
-//! its key is known. But the partition's other homes have the same keys. So this home asks them for their keys, and
-//! reads each key from its own disk. The store remembers every row that it cannot read.
+//! Identifies the unreadable rows of a damaged partition. A row can be repaired only once its key is known, and a damaged page does not
+//! reveal which keys it has lost. So this home lists the keys of the other homes, and reads each from its own disk. The store records every
+//! row that it cannot read.
 //!
 //! Invariant: this task changes no data. The task in `heal/mend.rs` mends the rows that are found here.
 //!
-//! The search is paced like other rebuilding work. It runs once when the damage is found, and then again only every
-//! [`NAMES_AGAIN_MS`]: the damaged file stays on the disk until the engine merges its tables.
+//! The search is paced like other rebuilding work. It runs when the damage is found, and then only every [`NAMES_AGAIN_MS`], because the
+//! damaged file stays on disk until the engine compacts it.
 
 use crate::env::Mono;
 use crate::probe::Work;
@@ -18,7 +18,7 @@ use gramme_wire::{PeerReply, PeerRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// For as long as the shard lives, searches the partitions with damaged pages for the rows that cannot be read.
+/// Searches the partitions with damaged pages for unreadable rows, forever.
 pub(crate) async fn for_ever(node: Node) {
     let env = node.0.env.clone();
     let mut looked: BTreeMap<PartitionId, Mono> = BTreeMap::new();

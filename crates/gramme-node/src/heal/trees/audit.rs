@@ -1,13 +1,13 @@
-//! Compares this node's home partitions with the other homes, and repairs the keys that differ (the paper, 4.7;
+//! Audits: compares this node's Merkle trees with those of the other homes, and repairs the keys that differ (the paper, 4.7;
 //! `docs/protocol.md#anti-entropy`).
 //!
 //! ```text
-//! roots     every few minutes, each shard sends each peer the root hashes of the partitions that both are homes
-//!           of, in one small message. If two roots are equal, the receiver notes the partition as verified
-//! nodes     if two roots differ, the home with the lesser id audits: it asks the peer for the hashes below the root,
-//!           level by level, down to the leaves
-//! again     after a pause, it compares the leaves that differ once more: writes that were on their way have arrived
-//! keys      it asks for the keys on the leaves that still differ, a page at a time, with the hash of each key
+//! roots     every few minutes, each shard sends each peer the root hashes of their shared partitions, in one small
+//!           message. If two roots are equal, the receiver marks the partition as verified
+//! nodes     if they differ, the home with the lower id runs the audit: it requests the hashes below the root, level by
+//!           level, down to the leaves
+//! recheck   after a pause, which lets writes in flight arrive, it compares the differing leaves again
+//! keys      it requests the keys and hashes of the leaves that still differ, a page at a time
 //! exchange  for each key that differs, it reads the records of all other homes, merges them, and sends the result to
 //!           the homes that lack some of it
 //! ```
@@ -38,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Tells roots every few minutes and audits whatever differs, for as long as the shard lives.
+/// Sends the roots every few minutes and audits whatever differs, forever.
 pub(crate) async fn for_ever(node: Node) {
     let env = node.0.env.clone();
     let audits = &node.0.audits;
@@ -66,7 +66,7 @@ struct Audit<'a> {
     replica: Rc<Replica>,
     partition: PartitionId,
     peer: NodeId,
-    /// The partition's homes besides this node and the peer. A home that does not answer is removed.
+    /// The partition's homes besides this node and the peer. A home that does not reply is removed.
     others: Vec<NodeId>,
     /// The lesser of both trees' depths.
     depth: u8,
@@ -74,8 +74,7 @@ struct Audit<'a> {
     is_partial: bool,
 }
 
-/// The error of an audit that cannot continue now: the peer did not answer as expected, or this home has no tree of the
-/// partition.
+/// An audit cannot continue: the peer did not reply as expected, or this home has no tree for the partition.
 struct BrokenOff;
 
 async fn audit(node: &Node, partition: PartitionId, peer: NodeId) {
@@ -185,8 +184,7 @@ impl Audit<'_> {
         }
     }
 
-    /// Returns the keys after `after` and up to `last` that have another hash here than in `theirs`, or that one side
-    /// lacks.
+    /// Returns the keys in the range (`after`, `last`] whose local hash differs from that in `theirs`, or that one side lacks.
     async fn compare_keys(
         &self,
         leaves: &BTreeSet<u32>,
@@ -221,11 +219,10 @@ impl Audit<'_> {
         Ok(differing)
     }
 
-    /// Makes one key the same at all homes. Merges here what the peer and every other home hold of it, and sends the
-    /// result to each of them that lacks some of it. If only two homes took part, one could give the other a value that
-    /// the third home knows to be deleted.
+    /// Synchronizes one key across all homes: merges the records of the peer and every other home, and sends the result to those that lack
+    /// some of it. With only two homes involved, one could give the other a value that the third knows to be deleted.
     async fn exchange_key(&mut self, key: &Key) -> Option<()> {
-        // The homes of a busy collection always differ, and its clients would wait while it is read from the disk again.
+        // The replicas of a busy collection always differ, and rereading it from disk would stall its clients.
         if !self.node.0.store.is_changing(&self.replica.row(key)) {
             self.node.0.store.forget_cached(&self.replica.row(key));
         }
@@ -236,14 +233,14 @@ impl Audit<'_> {
                 others.insert(home, held);
             }
         }
-        // A home that has not answered once is not asked again.
+        // A home that has failed to reply is not asked again.
         self.others.extend(others.keys());
         let (mine, stamp) = read_home(self.node, &self.replica, key).await.ok()?;
         if !is_sound(mine.record()) {
             return None;
         }
         for (home, held) in others {
-            // If this fails, the next audit with that home looks at the key again.
+            // If this fails, the next audit with that home checks the key again.
             let _ = self.give(home, key, &held, &mine, &stamp).await;
         }
         self.give(self.peer, key, &theirs, &mine, &stamp).await
@@ -291,8 +288,7 @@ impl Audit<'_> {
         matches!(self.ask_of(home, body).await, Ok(PeerReply::Merge)).then_some(())
     }
 
-    /// Counts differences that cannot arise between sound copies: a value that fails its checksum, and a value that one
-    /// home has lost.
+    /// Counts differences that cannot occur between intact replicas: a value that fails its checksum, and a value that one home has lost.
     fn report(&self, mine: Reply<'_>, theirs: Reply<'_>) {
         let env = &self.node.0.env;
         let both = mine.record.siblings().iter().filter_map(|s| Some((s, theirs.record.sibling(s.dot)?)));
@@ -302,7 +298,7 @@ impl Audit<'_> {
         {
             env.probe(Probe::AuditCorrupt);
         }
-        // One home may remove a tombstone or an expired value before another home does. Nothing is lost by that.
+        // One home may reclaim a tombstone or an expired value before another. That is not data loss.
         let past_ms = self.node.past_ms();
         let is_value = |s: &&Sibling| !s.is_dead(past_ms);
         let lost = |holder: &Record, other: &Record| {
@@ -341,5 +337,5 @@ fn is_sound(record: &Record) -> bool {
     record.siblings().iter().all(|sibling| sibling.verifies())
 }
 
-/// How long a peer may take for one answer. No client waits for an audit.
+/// The timeout for each request. It can be long, because no client waits for an audit.
 pub(crate) const ASK: Duration = Duration::from_secs(5);
