@@ -1,9 +1,9 @@
-//! Real nodes on simulated hosts. The cluster starts the nodes, restarts them as a supervisor would, passes the calls
-//! of clients on, and applies faults.
+//! Real nodes on simulated hosts. The cluster starts the nodes, restarts them as a supervisor would, delivers client calls, and injects
+//! faults.
 //!
-//! It also does what the server does around a node in production. When two hosts connect, each tells the other which
-//! data directory of that other host it remembers. A process whose store is broken is restarted. The production code
-//! ([`gramme_node::data_state`]) decides whether a directory is complete.
+//! It also stands in for the server that surrounds a node in production. When two hosts connect, each reports which store id it remembers
+//! for the other. A process whose store is broken is restarted. The production code ([`gramme_node::data_state`]) decides whether a
+//! directory is complete.
 
 use crate::check::history::Waited;
 use crate::workload::admin;
@@ -36,9 +36,9 @@ struct Inner {
     layout: Arc<Layout>,
     knobs: Knobs,
     hosts: RefCell<Vec<Machine>>,
-    /// The hosts whose processes ended, with the time of each end.
+    /// Each process exit: the host and the time.
     ends: RefCell<Vec<(usize, u64)>>,
-    /// The number of administrators' orders that are being carried out.
+    /// The number of admin commands in progress.
     orders: Rc<Cell<usize>>,
 }
 
@@ -48,11 +48,11 @@ struct Machine {
     directory: Directory,
     /// How many data directories the host has had.
     directories: u64,
-    /// Whether the data directory was emptied.
+    /// Whether the data directory was wiped.
     wiped: bool,
-    /// Whether the process cannot go on, so that the supervisor must restart it.
+    /// Whether the process cannot continue, so that the supervisor must restart it.
     unfit: bool,
-    /// Whether the process is finishing its requests before it ends.
+    /// Whether the process is finishing its requests before it exits.
     draining: bool,
     /// The last copy of the host's disk and data directory, if there is one.
     copy: Option<(BTreeMap<Bytes, Bytes>, Directory)>,
@@ -66,20 +66,20 @@ struct Machine {
 #[derive(Debug)]
 pub enum Called {
     Answered(Response),
-    /// The host was down or out of reach, and read nothing of the request.
+    /// The host was down or unreachable, and read none of the request.
     Unreachable,
-    /// The connection broke before the answer.
+    /// The connection broke before the response.
     Broken,
 }
 
-/// A function that is told how long a call waited in the sockets of a frozen host, and what the node answered.
+/// A callback that gets how long a call waited in the sockets of a frozen host, and the node's response.
 pub type Heard = Box<dyn FnOnce(Waited, &Response)>;
 
 impl Cluster {
     /// Returns a cluster whose hosts are all down.
     pub fn new(world: Rc<World>, knobs: &Knobs) -> Cluster {
         let members = (0..knobs.hosts).map(|host| member(host, knobs)).collect();
-        let layout = Layout::first(members, knobs.n, knobs.partitions).expect("drawn knobs make a layout");
+        let layout = Layout::first(members, knobs.n, knobs.partitions).expect("generated options give a valid layout");
         let hosts = (0..knobs.machines())
             .map(|host| Machine {
                 nodes: vec![None; knobs.shards],
@@ -127,12 +127,12 @@ impl Cluster {
         self.0.hosts.borrow()[host].nodes.iter().flatten().cloned().collect()
     }
 
-    /// Whether an administrator's order is still being carried out.
+    /// Whether an admin command is still in progress.
     pub fn is_ordered_about(&self) -> bool {
         self.0.orders.get() > 0
     }
 
-    /// Returns the hosts whose processes ended between two true times, in nanoseconds.
+    /// Returns the hosts whose processes exited between two true times, in nanoseconds.
     pub fn ended_between(&self, from: u64, to: u64) -> BTreeSet<usize> {
         self.0
             .ends
@@ -143,7 +143,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Whether a host's directory was emptied.
+    /// Whether a host's directory was wiped.
     pub fn was_wiped(&self, host: usize) -> bool {
         self.0.hosts.borrow()[host].wiped
     }
@@ -207,7 +207,7 @@ impl Cluster {
         }
     }
 
-    /// Notes that a shard has opened its store. Once all shards of a host have done so, the host accepts connections.
+    /// Records that a shard has opened its store. Once all shards of a host have done so, the host accepts connections.
     fn opened(&self, host: usize, shard: usize, node: Node) {
         let all = {
             let nodes = &mut self.0.hosts.borrow_mut()[host].nodes;
@@ -219,7 +219,7 @@ impl Cluster {
         }
     }
 
-    /// Ends the process of a host. With `silently`, the host loses power, so that its peers notice only its silence.
+    /// Stops a host's process. With `silently`, the host loses power, so its peers notice only that it is silent.
     pub fn stop(&self, host: usize, silently: bool) {
         let nodes = {
             let mut hosts = self.0.hosts.borrow_mut();
@@ -235,7 +235,7 @@ impl Cluster {
         drop(nodes);
     }
 
-    /// Restarts the processes that cannot go on, and notes which hosts have refilled their data.
+    /// Restarts the processes that cannot continue, and records which hosts have finished their refill.
     pub fn supervise(&self) {
         for host in 0..self.0.knobs.machines() {
             let unfit = self.0.hosts.borrow()[host].unfit || self.0.world.is_broken(host);
@@ -247,7 +247,7 @@ impl Cluster {
         }
     }
 
-    /// Tells a host's data directory which shards have pulled everything that they had lost.
+    /// Reports to a host's data directory which shards have finished their refill.
     fn look_for_refilled(&self, host: usize) {
         if self.0.hosts.borrow()[host].directory.state() != DataState::Refilling {
             return;
@@ -356,8 +356,8 @@ impl Cluster {
         }
     }
 
-    /// Whether a fault changes anything: for example, a host that is down cannot crash. Faults of the network and of
-    /// disks are counted elsewhere, each time that they take effect.
+    /// Whether a fault has any effect: a host that is down cannot crash, for example. Network and disk faults are counted elsewhere, each
+    /// time they take effect.
     fn takes_effect(&self, fault: Fault) -> bool {
         let is_up = |host: usize| self.0.world.boot_of(host).is_some();
         match fault {
@@ -381,7 +381,7 @@ impl Cluster {
         self.net(|net| net.mend_all());
         for host in 0..self.0.knobs.machines() {
             if self.is_away(host) {
-                // A destroyed host that nobody declared lost comes back, as if it had only been away for long.
+                // A destroyed host that was not declared lost comes back, as if after a long outage.
                 self.0.hosts.borrow_mut()[host].destroyed = lost.contains(&host) && !self.0.knobs.lost_return;
             }
             world.with_disk(host, |disk| disk.condition = Default::default());
@@ -395,7 +395,7 @@ impl Cluster {
         }
     }
 
-    /// Calls a node as a client does. `heard` gets the node's answer even if the client no longer waits.
+    /// Calls a node as a client does. `on_response` gets the response even if the client has stopped waiting.
     pub async fn call(&self, host: usize, call: Call, heard: Heard) -> Called {
         let shard = call.request.shard(self.0.knobs.partitions, self.0.knobs.shards);
         self.call_shard(host, shard, call, heard).await
@@ -416,7 +416,7 @@ impl Cluster {
         let arrived = world.now();
         let lost = world.hosts.borrow()[host].clock.lost;
         let clock = world.clone();
-        // A node that runs finds a client's connection empty until the call arrives.
+        // A running node finds a client's connection empty until the call arrives.
         let emptied = (!world.is_frozen(host)).then(|| Mono(world.hosts.borrow()[host].clock.mono(arrived)));
         world.spawn(Owner::Host { host, boot }, "door", async move {
             let slept = clock.hosts.borrow()[host].clock.lost - lost;
@@ -426,7 +426,7 @@ impl Cluster {
             }
             let response = node.call(Call { emptied, ..call }).await;
             heard(waited, &response);
-            // Sending fails if the client no longer waits. That is no error.
+            // Sending fails if the client has stopped waiting, which is not an error.
             let _ = answer.send(response);
         });
         match answered.await {
@@ -443,7 +443,7 @@ impl Cluster {
         Sleep::span(self.0.world.clone(), span).await;
     }
 
-    /// Asks a process to end. It finishes its requests, and then the supervisor restarts it.
+    /// Shuts a process down gracefully. It finishes its requests, and then the supervisor restarts it.
     fn drain(&self, host: usize) {
         let nodes = self.nodes(host);
         let Some(boot) = self.0.world.boot_of(host) else { return };
@@ -453,7 +453,7 @@ impl Cluster {
             for node in nodes {
                 node.drain().await;
             }
-            // TCP delivers what a process has written before it ends.
+            // TCP delivers what a process wrote before it exited.
             let mut held_ms = 0;
             cluster.net(|net| held_ms = net.weather().held_ms);
             Sleep::span(cluster.0.world.clone(), held_ms * 1_000_000).await;
@@ -480,7 +480,7 @@ impl Cluster {
         machine.directory = Directory::new(store, DataState::Unverified, Vec::new(), BTreeMap::new(), others);
     }
 
-    /// Replaces a host's disk by the last copy of it, if there is one.
+    /// Replaces a host's disk with its last copy, if there is one.
     fn restore(&self, host: usize) {
         let Some((rows, directory)) = self.0.hosts.borrow_mut()[host].copy.take() else { return };
         self.0.hosts.borrow_mut()[host].restored = true;
@@ -503,7 +503,7 @@ impl Inner {
         (0..self.knobs.machines()).map(node_id).collect()
     }
 
-    /// Tells the shards of a host the state of its directory.
+    /// Notifies a host's shards of the state of its directory.
     fn tell_state(&self, host: usize) {
         let state = self.hosts.borrow()[host].directory.state();
         if let Some(boot) = self.world.boot_of(host) {
@@ -513,7 +513,7 @@ impl Inner {
         }
     }
 
-    /// Changes a host's data directory, and tells the host's shards if the state of the directory has changed.
+    /// Changes a host's data directory, and notifies the shards if its state has changed.
     fn change(&self, host: usize, change: impl FnOnce(&mut Directory)) {
         let before = self.hosts.borrow()[host].directory.state();
         change(&mut self.hosts.borrow_mut()[host].directory);
@@ -535,7 +535,7 @@ impl Server for Inner {
         self.change(host, |directory| _ = directory.told(node_id(peer), remembered));
     }
 
-    /// Passes no hearsay about members that never started, because the simulator starts every host.
+    /// Passes an empty `Hearsay`: it describes members that never started, and the simulator starts every host.
     fn ring_is(&self, host: usize, ring: &Ring) {
         let others = others(host, &ring.newest);
         self.change(host, |directory| _ = directory.members_are(others, Hearsay::default()));
@@ -551,7 +551,7 @@ fn store_of(host: usize, number: u64, knobs: &Knobs) -> StoreId {
     StoreId(number * knobs.machines() as u64 + host as u64 + 1)
 }
 
-/// Returns the data directory that a host begins with: one that has met its peers before, or a new one.
+/// Returns a host's initial data directory: either one that already knows its peers, or a new one.
 fn first_directory(host: usize, layout: &Layout, knobs: &Knobs) -> Directory {
     let store = |host| store_of(host, 0, knobs);
     let others = others(host, layout);
@@ -581,5 +581,5 @@ fn member(host: usize, knobs: &Knobs) -> Member {
     }
 }
 
-/// The most bytes of hints that one shard keeps. No run writes as much.
+/// The maximum size of one shard's hints, in bytes. No run reaches it.
 const HINT_BYTES_MAX: u64 = 1 << 30;

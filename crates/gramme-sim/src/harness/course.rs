@@ -1,9 +1,13 @@
-//! The phases of a run. *Work*: clients send requests while faults happen. *Heal*: every fault ends, and hosts that
-//! are down start. *Quiet*: no client asks for anything, and the cluster must converge by itself within a time limit.
-//! *Dump*: the harness reads the disks while the world stands still. *Last reads*: their answers must match the dumps.
+//! The phases of a run:
 //!
-//! Between the work and the dump nobody reads, so that no read repairs what the checkers measure. With
-//! [`Healer::Reads`] the opposite holds: one read of each key is all that heals the cluster.
+//! 1. *Work*: clients send requests while faults are injected.
+//! 2. *Heal*: every fault ends, and hosts that are down start.
+//! 3. *Quiet*: with no client requests, the cluster must converge by itself within a time limit.
+//! 4. *Dump*: the harness reads the disks while the world is paused.
+//! 5. *Final reads*: their responses must match the dumps.
+//!
+//! Nobody reads between the work and the dump, so that read repair cannot hide what the checkers look for. With [`Healer::Reads`] it is the
+//! opposite: one read of each key is the only repair.
 
 use crate::check::evidence::{Claims, Dump, Evidence, RingSeen};
 use crate::check::history::{History, PutOp};
@@ -57,7 +61,7 @@ impl<'a> Course<'a> {
     pub fn new(world: Rc<World>, plan: &'a Plan) -> Course<'a> {
         let keys = workload::keys(&plan.knobs)
             .into_iter()
-            .map(|(bucket, key)| Key::new(bucket, key.as_bytes()).expect("the workload's keys are keys"))
+            .map(|(bucket, key)| Key::new(bucket, key.as_bytes()).expect("the workload's keys are valid"))
             .chain((plan.knobs.fields_clients > 0).then(hash))
             .chain((plan.knobs.counter_clients > 0).then(counter_key))
             .chain((plan.knobs.queue_clients > 0).then(queue_key))
@@ -103,21 +107,20 @@ impl<'a> Course<'a> {
         if self.plan.knobs.healer == Healer::Exchange {
             self.history.borrow_mut().converged_at = self.world.now();
             unread = self.read_settled();
-            // A home that lost its copy may lack a tombstone that other homes still have, and the first read finds
-            // what a disk lost silently. Each of these causes one repair, so the repairs of this first round do not
-            // count.
+            // A home that lost its copy may lack a tombstone that other homes still have, and the first read finds what a disk lost
+            // silently. Each of these causes one repair, so the repairs of this first pass do not count.
             asker.read_all();
             self.advance(self.now_ms() + LOOK_MS);
             let repairs = self.counted("read repair");
             asker.read_all();
-            // If the run did not wait until all expired values had tombstones, nodes may still write such tombstones
-            // after the first round, and these cause repairs too.
+            // If the run did not wait until all expired values had tombstones, nodes may still write some after the first pass, and these
+            // cause repairs too.
             if claims.buried || !claims.buries {
                 facts.needless_repairs = self.counted("read repair") - repairs;
             }
         }
         facts.counts = self.world.log.borrow().counts().clone();
-        // Kept hash trees do not show rows that were damaged or lost silently after the trees were built.
+        // Stored Merkle trees do not reflect rows that were damaged or lost silently after the trees were built.
         let is_sound = !(0..self.plan.knobs.machines()).any(|host| self.is_liar(host));
         if self.plan.knobs.audit_ms < SHORT_AUDIT_MS && is_sound {
             facts.wrong_trees = asker.verify_trees();
@@ -187,7 +190,7 @@ impl<'a> Course<'a> {
         Asker { cluster: &self.cluster, layout, hosts, knobs: &self.plan.knobs, keys: &self.keys }
     }
 
-    /// Waits until the nodes have finished every committed ring change, without any client.
+    /// Waits, with no clients running, until the nodes have finished every committed ring change.
     fn await_ring(&self) {
         let until = self.now_ms() + CONVERGE_MS;
         let is_changing = || !ring::differences(self.cluster.layout(), &self.dumps()).is_empty();
@@ -196,7 +199,7 @@ impl<'a> Course<'a> {
         }
     }
 
-    /// Notes every layout that any node knows, with its number.
+    /// Records every layout that any node knows, by number.
     fn note_layouts(&self) {
         if self.plan.knobs.spares == 0 {
             return;
@@ -215,8 +218,7 @@ impl<'a> Course<'a> {
         }
     }
 
-    /// Waits until no hint is left. A frame that was held back for long may still bring a hint, which its fallback
-    /// then hands over.
+    /// Waits until no hint is left. A long-delayed frame may still deliver a hint, which its fallback then hands off.
     fn await_late_hints(&self) {
         let until = self.now_ms() + SETTLE_MS;
         let is_kept = || self.dumps().iter().any(|dump| !dump.hints.is_empty());
@@ -225,8 +227,8 @@ impl<'a> Course<'a> {
         }
     }
 
-    /// Lets the cluster converge: no client asks for anything until all homes hold the same, or [`CONVERGE_MS`] have
-    /// passed. Returns how long it took. If homes still differ at the end, the checkers report it.
+    /// Runs without client requests until all homes have the same data, or [`CONVERGE_MS`] have passed. Returns how long it took. If the
+    /// homes still differ at the end, the checkers report it.
     fn converge(&self) -> Option<u64> {
         let began = self.now_ms();
         let first = self.cluster.layout();
@@ -289,28 +291,25 @@ impl<'a> Course<'a> {
     fn claims(&self) -> Claims {
         let disk_lost = (0..self.plan.knobs.machines()).any(|host| self.cluster.was_lost(host));
         let node_lost = !self.lost().is_empty();
-        // `drained` is true in every run, because fallbacks hand over their hints whatever else heals the cluster.
+        // `drained` is true in every run, because fallbacks hand off their hints with either kind of `Healer`.
         let any = |is: fn(&Fault) -> bool| self.plan.faults.iter().any(|timed| is(&timed.fault));
         let silent_loss = any(|fault| matches!(fault, Fault::SilentLoss { .. } | Fault::Lies { .. }));
-        // If a disk loses a row after its hash tree was built, only the next scrub notices it, a week later.
+        // If a disk loses a row after its Merkle tree was built, only the next scrub notices, a week later.
         let lost_beneath = any(|fault| matches!(fault, Fault::SilentLoss { .. }));
         let unseen_loss = lost_beneath && self.plan.knobs.scrub_ms > CONVERGE_MS;
-        // With two homes, nobody else can supply a page that contains a damaged row. If no other home has the row at
-        // all, no node knows its key, and no session that must read the whole partition ends before a client has read
-        // that key.
+        // With two homes, no other node can supply a page that contains a damaged row. If no other home has the row at all, no node knows
+        // its key, and a session that must read the whole partition cannot finish until a client has read that key.
         let unnamed_rot = self.has_unnamed_rot();
         let pages_missing =
             self.plan.knobs.n < 3 && any(|fault| matches!(fault, Fault::Rot { .. })) || unnamed_rot;
-        // If a clock jumps forward by more than the time that expired values are kept, a node may replace them at
-        // once.
+        // If a clock jumps forward by more than the retention time of expired values, a node may bury them at once.
         let leaps =
             any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if by_ms.unsigned_abs() >= HOUR_MS));
         let buries = self.plan.knobs.buries() || leaps;
         let buried = buries && self.has_right_clocks() && self.plan.knobs.healer == Healer::Exchange;
         let steady_clocks = self.are_within(CLOCK_AHEAD_MS_MAX / 2);
         let time_known = self.plan.has_one_wrong_clock();
-        // A home looks at a tombstone a few seconds after the delete, by cluster time. If most clocks are set back, that
-        // time comes later.
+        // A home checks a tombstone a few seconds after the delete, by cluster time. If most clocks are set back, that is delayed.
         let set_back = !time_known
             && any(|fault| matches!(fault, Fault::ClockJump { by_ms, .. } if *by_ms < SET_BACK_MS));
         let claims = Claims { time_known, buries, buried, steady_clocks, unnamed_rot, ..Claims::default() };
@@ -327,8 +326,8 @@ impl<'a> Course<'a> {
             },
             Healer::Exchange => Claims {
                 clocks: !pages_missing,
-                // If a lost disk was the only one that had seen a write, no node can say what became of the write. And
-                // homes remove a tombstone whose row is damaged only after a client has read its key.
+                // If a lost disk was the only one that had seen a write, no node knows the write's outcome. Also, homes remove a tombstone
+                // whose row is damaged only after a client has read its key.
                 reclaimed: !set_back
                     && !disk_lost
                     && !silent_loss
@@ -443,7 +442,7 @@ impl<'a> Course<'a> {
         keys.chain(leases.map(|(key, _)| key)).cloned().collect()
     }
 
-    /// Whether all wall clocks are right within a second during the whole run.
+    /// Whether all wall clocks are accurate to within a second for the whole run.
     fn has_right_clocks(&self) -> bool {
         self.are_within(RIGHT_CLOCK_MS)
     }
@@ -456,8 +455,8 @@ impl<'a> Course<'a> {
         self.plan.knobs.wall_offset_ms.iter().all(is_right) && !self.plan.faults.iter().any(is_jump)
     }
 
-    /// Returns the acknowledged buffered writes that may be lost. For such a write, no reliable disk ever had it, and
-    /// each home that acknowledged it either ended before the write was on disk, or has a disk that lost it later.
+    /// Returns the acknowledged buffered writes that may be lost. Such a write never reached a reliable disk: each home that acknowledged
+    /// it either stopped before syncing it, or has a disk that lost it later.
     fn lost_in_memory(&self, history: &History) -> BTreeSet<RequestId> {
         let lost: BTreeSet<RequestId> =
             history.puts.iter().filter(|op| self.is_lost_in_memory(op)).map(|op| op.request).collect();
@@ -473,7 +472,7 @@ impl<'a> Course<'a> {
         counted.filter(|(_, forgotten)| *forgotten > 0).collect()
     }
 
-    /// Returns the hosts that ended while they may have held a write only in memory.
+    /// Returns the hosts that stopped while a write may have been only in their memory.
     fn ended_meanwhile(&self, op: &PutOp) -> BTreeSet<usize> {
         let window = if self.ill_disks().is_empty() { WINDOW_MS } else { LONG_WINDOW_MS };
         let until = op.returned.unwrap_or(op.invoked) + window * 1_000_000;
@@ -531,15 +530,15 @@ impl<'a> Course<'a> {
 /// What the harness knows of a run beyond the evidence.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// When the clients had finished and no new fault came, in nanoseconds.
+    /// When the clients and the faults had finished, in nanoseconds.
     pub worked_until: u64,
     /// How long the cluster then took to converge by itself, in milliseconds.
     pub converged_ms: Option<u64>,
     /// The number of repairs that were caused by reads of keys on which all homes agreed.
     pub needless_repairs: u64,
-    /// A description of each kept hash tree that differs from the rows of its home.
+    /// A description of each stored Merkle tree that differs from its home's rows.
     pub wrong_trees: Vec<String>,
-    /// How often each event had happened when the last reads had ended.
+    /// How often each event had happened by the end of the final reads.
     pub counts: BTreeMap<&'static str, u64>,
     /// The number of keys for which a disk held nothing but tombstones when the faults ended, over all disks.
     pub tombstones: usize,
@@ -564,13 +563,13 @@ fn key_of_data(row: &Bytes) -> Option<Key> {
     rows::partition_of_home_data(row).and_then(|_| Key::from_joined(rows::rest(row)).ok())
 }
 
-/// With audits at least this frequent, the harness also checks the hash trees at the end.
+/// With audits at least this frequent, the harness also checks the Merkle trees at the end.
 const SHORT_AUDIT_MS: u64 = 10_000;
 /// The time within which a write in memory reaches a working disk.
 const WINDOW_MS: u64 = 500;
 /// The same time for a disk that is slow, busy, stalled or full, or whose host was frozen.
 const LONG_WINDOW_MS: u64 = 10_000;
-/// A wall clock counts as right if it is off by at most this much.
+/// A wall clock counts as correct if it is off by at most this much.
 pub(crate) const RIGHT_CLOCK_MS: u64 = 1_000;
 /// The time from the start of a run until all nodes are connected.
 const MEET_MS: u64 = 300;
@@ -578,13 +577,13 @@ const MEET_MS: u64 = 300;
 const SUPERVISE_MS: u64 = 100;
 /// The time of the run at which the harness stops waiting for clients. Even the slowest client has finished by then.
 const PATIENCE_MS: u64 = 60_000;
-/// The time from the end of the faults until all nodes are connected and trust each other again. A host may notice a
-/// broken connection four seconds after its link was mended.
+/// The time from the end of the faults until all nodes are connected and trust each other again. A host may notice a broken connection four
+/// seconds after its link was restored.
 const HEAL_MS: u64 = 6_000;
-/// The time within which the quiet cluster must converge. It suffices for the handoff of hints, exchanges and refills,
-/// and for one audit, which finds differences that have no dot.
+/// The time within which the idle cluster must converge. It is enough for hinted handoff, anti-entropy and refills, and for one audit,
+/// which finds differences that have no dot.
 const CONVERGE_MS: u64 = AUDIT_MS + 120_000;
-/// A clock that is set back by more may hold up the removal of tombstones for longer than a run waits.
+/// A clock that is set back further may delay the removal of tombstones for longer than a run waits.
 const SET_BACK_MS: i64 = -(CONVERGE_MS as i64) / 2;
 /// Most clusters have converged by this time; later the harness checks less often.
 const SOON_MS: u64 = 30_000;

@@ -1,4 +1,4 @@
-//! The events that a batch of runs must have met to prove anything, and the name of every probe.
+//! The events that a batch of runs must cover to prove anything, and the name of every probe.
 
 use gramme_node::{Operation, Probe};
 use std::collections::BTreeMap;
@@ -105,7 +105,7 @@ pub fn name_of(probe: &Probe) -> &'static str {
     }
 }
 
-/// The events that a batch of at least [`BATCH`] runs must have met.
+/// The events that a batch of at least [`BATCH`] runs must cover.
 pub const MUST_BE_SEEN: [&str; 59] = [
     "get answered",
     "put answered",
@@ -168,15 +168,15 @@ pub const MUST_BE_SEEN: [&str; 59] = [
     "left wiped",
 ];
 
-/// The events that a batch of at least [`LARGE_BATCH`] runs must have met as well.
+/// The events that a batch of at least [`LARGE_BATCH`] runs must also cover.
 pub const SELDOM_SEEN: [&str; 1] = ["stale ignored"];
 
-/// The least number of runs for [`MUST_BE_SEEN`].
+/// The minimum number of runs for [`MUST_BE_SEEN`].
 pub const BATCH: u64 = 500;
-/// The least number of runs for [`SELDOM_SEEN`].
+/// The minimum number of runs for [`SELDOM_SEEN`].
 pub const LARGE_BATCH: u64 = 3_000;
 
-/// Returns the events that a batch of this size should have met, and did not.
+/// Returns the events that a batch of this size should have covered, but did not.
 pub fn missing(runs: u64, counts: &BTreeMap<&'static str, u64>) -> Vec<&'static str> {
     let usual = MUST_BE_SEEN.into_iter().filter(|_| runs >= BATCH);
     let seldom = SELDOM_SEEN.into_iter().filter(|_| runs >= LARGE_BATCH);

@@ -5,8 +5,8 @@ use crate::harness::run::Plan;
 use crate::world::log::Trace;
 use std::process::Command;
 
-/// Returns the hash of one run. The run has a new thread, so that per-thread state such as the keys of hash maps
-/// begins anew. If the run breaks a rule, for example because it touches the trip-wire, this is an error.
+/// Returns the hash of one run. It runs on a new thread, so that thread-local state such as hash map keys is fresh. It is an error if the
+/// run breaks a rule, for example by triggering the tripwire.
 pub fn digest(seed: u64) -> Result<u64, String> {
     let run = move || crate::harness::batch::one(&Plan::of(seed), Trace::Off);
     let verdict = std::thread::scope(|scope| scope.spawn(run).join());

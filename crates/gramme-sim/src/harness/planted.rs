@@ -1,7 +1,7 @@
-//! Proves that the simulator finds faults. It plants deliberate faults one at a time, and must find each within a
-//! number of seeds, the budget. When a budget was set, it was several times the number of seeds that were needed.
+//! Mutation tests for the simulator. Faults are planted one at a time, and each must be found within its *budget*, a number of seeds. Each
+//! budget was set to several times the number of seeds needed at the time.
 //!
-//! A planted fault is on for the whole process, so only one can be tried at a time.
+//! A planted fault is active in the whole process, so only one can be tried at a time.
 
 use crate::harness::batch;
 use crate::harness::batch::{Kind, Outcome, Seeds};
@@ -27,14 +27,15 @@ pub struct Hunt {
     pub found: Option<(u64, &'static str)>,
 }
 
-/// Every fault that simulated nodes can show, with its budget. The walk of [`crate::model`] finds the faults of the
-/// versioning rules that need a disk which silently loses rows (`PerKeyCounter`, `LowZero`, `NoTripwire`).
+/// Every fault that shows in simulated nodes, with its budget. The walk of [`crate::model`] finds the faults of the versioning rules that
+/// need a disk which silently loses rows (`PerKeyCounter`, `LowZero`, `NoTripwire`).
 ///
-/// Some faults are not in this list, because random runs meet them too seldom to look for them with every change. The
-/// scripted stories of `gramme-node` find `RefilledByOne` and `RestoredTrusted`, where the next exchange brings what
-/// the refill missed, `SilenceIgnored`, and the faults of audits. The faults of closing need a message that arrives
-/// many seconds after its sender crashed: the walk and the scripted stories find those. The walk also finds the other
-/// faults of reclaim. The stories also find the faults of rounds for which a second rule nearly always covers.
+/// Some faults are not listed, because random runs hit them too rarely to search for them on every change:
+///
+/// - The scripted tests of `gramme-node` find `RefilledByOne` and `RestoredTrusted` (where the next exchange brings what the refill
+///   missed), `SilenceIgnored`, the audit faults, and the faults in rounds that a second rule nearly always masks.
+/// - The faults in closing need a message that arrives many seconds after its sender crashed. The walk and the scripted tests find them.
+/// - The walk also finds the other reclaim faults.
 pub const ALL: &[Planted] = &[
     of(Bug::AckBeforeSync, 1000),
     of(Bug::ReplicaAckBeforeSync, 2000),
@@ -111,7 +112,7 @@ const fn of(bug: Bug, budget: u64) -> Planted {
     Planted { bug, budget, scenario: None }
 }
 
-/// Returns a fault that the scenario finds soon, but that ordinary runs find too seldom.
+/// Returns a fault that the scenario finds quickly, but that ordinary runs find too rarely.
 const fn within(bug: Bug, scenario: &'static str, budget: u64) -> Planted {
     Planted { bug, budget, scenario: Some(scenario) }
 }
@@ -133,7 +134,7 @@ pub fn hunt(planted: Planted, first: u64, threads: usize) -> Hunt {
     let plan = |seed| scenario.map_or_else(|| Plan::of(seed), |scenario| scenario.plan(seed));
     let also = scenario.map_or(batch::DRAWN.also, |scenario| scenario.also);
     let kind = Kind { plan: &plan, also };
-    // Some faults only make an event frequent that the scenario allows at a low rate.
+    // Some faults only raise the rate of an event that the scenario allows at a low rate.
     let too_frequent = OnceLock::new();
     let count = |so_far: &Outcome| {
         if let Some((event, _)) =
@@ -148,8 +149,7 @@ pub fn hunt(planted: Planted, first: u64, threads: usize) -> Hunt {
     Hunt { planted, found: found.or(too_frequent.get().copied()) }
 }
 
-/// Looks for the faults with these names, or for all of them if there are none, and prints a table. Returns `false` if one
-/// was not found.
+/// Searches for the named faults, or for all if `names` is empty, and prints a table. Returns `false` if any was not found.
 pub fn run_all(names: &[String], budget: Option<u64>, first: u64, threads: usize) -> bool {
     let of = |name: &String| ALL.iter().find(|known| format!("{:?}", known.bug).eq_ignore_ascii_case(name));
     if let Some(unknown) = names.iter().find(|name| of(name).is_none()) {

@@ -1,6 +1,5 @@
-//! A failure that is kept as a test. Its file has the plan instead of the seed, because at another commit the same seed
-//! gives another plan. The test runs the plan under many orders of polls, because at a later commit another order may
-//! be the one that fails.
+//! A failure that is saved as a regression test. The file has the plan instead of the seed, because at another commit the same seed gives
+//! another plan. The test runs the plan under many schedules (orders of polling tasks), because at a later commit a different one may fail.
 
 use crate::check::evidence::Violation;
 use crate::harness::run::Plan;
@@ -37,8 +36,7 @@ impl Regression {
         Ok(path)
     }
 
-    /// Runs the plan under this many orders of polls. Returns the first violation, if there is one, with the number of
-    /// its order.
+    /// Runs the plan under this many schedules. Returns the first violation, if any, and the number of its schedule.
     pub fn replay(&self, orders: u64) -> Option<(u64, Violation)> {
         (0..orders).find_map(|order| {
             let plan = Plan { schedule: self.plan.schedule.wrapping_add(order), ..self.plan.clone() };
@@ -48,7 +46,7 @@ impl Regression {
     }
 }
 
-/// Reads all kept failures of a directory, in order of name.
+/// Reads all saved failures in a directory, sorted by name.
 pub fn all(directory: &Path) -> Result<Vec<(PathBuf, Regression)>, String> {
     let entries =
         std::fs::read_dir(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
@@ -60,7 +58,7 @@ pub fn all(directory: &Path) -> Result<Vec<(PathBuf, Regression)>, String> {
     paths.into_iter().map(|path| Regression::read(&path).map(|regression| (path, regression))).collect()
 }
 
-/// Returns the directory of this crate's kept failures.
+/// Returns the directory of this crate's saved failures.
 pub fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions")
 }

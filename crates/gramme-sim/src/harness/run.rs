@@ -12,7 +12,7 @@ use crate::world::{Beginning, World};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Everything that decides a run.
+/// Everything that determines a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// The seed of all random streams but the scheduler's.
@@ -44,7 +44,7 @@ pub struct Verdict {
     pub converged_ms: Option<u64>,
     /// The lines of the log, if they were kept.
     pub lines: Vec<String>,
-    /// The story of the clients' requests and answers, in order, if a log was asked for.
+    /// The clients' requests and responses in order, if a log was requested.
     pub story: Vec<String>,
 }
 
@@ -69,8 +69,8 @@ impl Plan {
         wrong.len() <= 1 && self.knobs.hosts > 2
     }
 
-    /// Finds false alarms: a node believes that it has lost data although no disk has failed, or that a home has
-    /// silently lost data although no disk did.
+    /// Finds false alarms: a node reports that it has lost data although no disk failed, or that a home has silently lost data although
+    /// none did.
     fn false_alarms(&self, world: &World) -> Vec<Violation> {
         let forgets = |timed: &Timed| {
             matches!(
@@ -90,13 +90,13 @@ impl Plan {
         let mut found = Vec::new();
         let mut say = |text: &str| found.push(Violation::new("false alarm", text.to_string()));
         if cried("amnesia") && !self.faults.iter().any(forgets) {
-            say("a node noticed that it had forgotten something, and it had not");
+            say("a node reported that it had lost data, but it had not");
         }
         // If several clocks are wrong, the cluster's time may jump back. A value is then alive again at one home, while
         // another has removed it as expired.
         let is_expiry = self.knobs.buries() && !self.has_one_wrong_clock();
         if (cried("audit conflict") || cried("conflict")) && !self.faults.iter().any(loses) && !is_expiry {
-            say("a node noticed that a home had lost something in silence, and none had");
+            say("a node reported silent data loss at a home, but there was none");
         }
         found
     }
@@ -105,7 +105,7 @@ impl Plan {
         self.run_and(trace, |_, _| Vec::new())
     }
 
-    /// Runs the plan, with the additional checker `also`.
+    /// Runs the plan with an additional checker.
     pub fn run_and(&self, trace: Trace, also: impl Fn(&Evidence, &Facts) -> Vec<Violation>) -> Verdict {
         let knobs = &self.knobs;
         let is_told = trace != Trace::Off;
@@ -197,14 +197,14 @@ fn harmless(plan: &Plan, counts: &BTreeMap<&'static str, u64>) -> Option<String>
         .then(|| format!("of {} kinds of faults these took no effect: {}", kinds.len(), idle.join(", ")))
 }
 
-/// The most polls that one run may need. That is five times what an ordinary run needs, because some clusters converge
-/// only with the next audit, after five minutes of quiet.
+/// The maximum number of polls in one run. It is five times what an ordinary run needs, because some clusters converge only with the next
+/// audit, after five idle minutes.
 pub const POLLS_MAX: u64 = 250_000;
-/// The most events that one run may need; see [`POLLS_MAX`].
+/// The maximum number of events in one run; see [`POLLS_MAX`].
 pub const EVENTS_MAX: u64 = 150_000;
 /// How many more polls and events are allowed for each second that the run is meant to last.
 pub const PER_SECOND_MAX: u64 = 1_000;
 /// How many more are allowed for each request of a Redis client.
 const PER_REDIS_REQUEST_MAX: u64 = 300;
-/// In plans with more faults than this, fewer operations must be answered.
+/// In plans with more faults than this, fewer operations have to succeed.
 const HEAVY_FAULTS: usize = 12;

@@ -1,5 +1,5 @@
-//! Makes a failing plan small: removes faults, clients, steps and random latencies for as long as the same rule is
-//! still broken. Every part of a plan can be run as a plan.
+//! Shrinks a failing plan: removes faults, clients, steps and random latencies as long as the same rule is still broken. Any subset of a
+//! plan is itself a valid plan.
 
 use crate::harness::run::Plan;
 use crate::workload::redis::RedisKnobs;
@@ -17,8 +17,7 @@ pub struct Shrunk {
     pub runs: u64,
 }
 
-/// Returns the smallest part of a plan that breaks the same rule, as far as `budget` runs find one; `None` if the plan
-/// breaks no rule.
+/// Returns the smallest subset of a plan that breaks the same rule and is found within `budget` runs, or `None` if the plan breaks no rule.
 pub fn shrink(plan: &Plan, budget: u64, progress: impl Fn(&Plan, u64)) -> Option<Shrunk> {
     let (rule, text) = broken(plan)?;
     let mut it = Shrinking { best: plan.clone(), rule, text, runs: 1, budget };
@@ -53,7 +52,7 @@ struct Shrinking {
 }
 
 impl Shrinking {
-    /// Keeps a smaller plan if it breaks the same rule under one of two orders of polls.
+    /// Keeps a smaller plan if it breaks the same rule under either of two schedules.
     fn attempt(&mut self, mut plan: Plan) -> bool {
         for schedule in [self.best.schedule, self.best.schedule.wrapping_add(1)] {
             if self.runs >= self.budget {
