@@ -28,7 +28,7 @@ struct Cli {
     command: Command,
 }
 
-/// How to repeat a figure of the paper.
+/// Options for reproducing a figure from the Dynamo paper.
 #[derive(clap::Args)]
 struct Figure {
     /// The seed
@@ -37,7 +37,7 @@ struct Figure {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Draw the figure into this SVG file as well
+    /// Also write the figure to this SVG file
     #[arg(long)]
     out: Option<PathBuf>,
 }
@@ -72,7 +72,7 @@ enum Command {
         #[arg(long, default_value_t = 2)]
         threads: usize,
     },
-    /// Check that runs repeat: run each seed twice in this process and once in a child process.
+    /// Check determinism: run each seed twice in this process and once in a child process.
     Meta {
         /// How many seeds to run
         #[arg(long, default_value_t = 50)]
@@ -86,7 +86,7 @@ enum Command {
         /// The seed
         seed: u64,
     },
-    /// Make a failing plan small, and keep it in a file.
+    /// Shrink a failing plan, and save it to a file.
     Shrink {
         /// The seed that fails
         #[arg(long, conflicts_with = "file")]
@@ -100,48 +100,48 @@ enum Command {
         /// How many runs the search may take
         #[arg(long, default_value_t = 2000)]
         budget: u64,
-        /// The directory to write the small plan to
+        /// The directory to write the shrunk plan to
         #[arg(long)]
         keep: Option<PathBuf>,
         /// What went wrong, in one sentence
         #[arg(long, default_value = "")]
         note: String,
     },
-    /// Run the plans of kept failures.
+    /// Replay the plans of saved failures.
     Replay {
         /// The files; without any, all plans of this crate
         files: Vec<PathBuf>,
-        /// Under how many orders of events to run each plan
+        /// How many event orders to try for each plan
         #[arg(long, default_value_t = 50)]
         orders: u64,
         /// Print every event of the first order as it happens
         #[arg(long)]
         log: bool,
     },
-    /// Walk the versioning rules at random over the production functions.
+    /// Test the versioning rules with a random walk over the production functions.
     Walk(gramme_sim::model::WalkArguments),
-    /// Repeat the paper's Figure 8: how evenly its three strategies and Gramme place keys on nodes.
+    /// Reproduce the paper's Figure 8: how evenly its three strategies and Gramme place keys on nodes.
     Placement {
-        /// How many runs for each point; from 4,000 units on, a quarter of them
+        /// How many runs for each point; a quarter as many from 4,000 units on
         #[arg(long, default_value_t = 200)]
         runs: usize,
         #[command(flatten)]
         figure: Figure,
     },
-    /// Repeat the paper's Figure 6: how many nodes are out of balance while the load rises and falls over a day.
+    /// Reproduce the paper's Figure 6: how many nodes are out of balance while the load rises and falls over a day.
     Balance {
-        /// Over how many runs to take the mean
+        /// How many runs to average
         #[arg(long, default_value_t = 40)]
         runs: usize,
         #[command(flatten)]
         figure: Figure,
     },
-    /// Serve one kind of request again and again, for a profiler.
+    /// Serve one kind of request repeatedly, for a profiler.
     Cost(gramme_sim::studies::cost::CostArguments),
     /// Plant each deliberate fault in turn; the simulator must find each within its budget.
     #[cfg(planted)]
     Planted {
-        /// The only faults to look for
+        /// Search only for these faults
         #[arg(long, value_delimiter = ',')]
         bug: Vec<String>,
         /// How many seeds to run for each fault, instead of its own budget
@@ -271,7 +271,7 @@ fn run_many(run: &Run) -> bool {
         if run.json {
             return;
         }
-        // A failure is printed at once, so that a person can look at it while the batch goes on.
+        // Print each failure at once, so that it can be investigated while the batch continues.
         if told.swap(failed, Ordering::Relaxed) < failed
             && let Some(Failed { seed, violations }) = so_far.failed.last()
         {

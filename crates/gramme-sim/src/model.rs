@@ -1,13 +1,16 @@
-//! A random walk that tests the versioning rules with the production functions. Its steps are puts, deletes, stale
-//! contexts and retries; late, doubled and lost messages; crashes that lose unsynced writes, a lost disk and an old
-//! backup; a home that leaves its partition and takes it back; pull sessions, and a hint store that is handed over and
-//! destroyed; and reports of durable writes, reclaim, strip and the closing of dead incarnations. There are three
-//! homes, one fallback, and two keys of one partition.
+//! A random walk that tests the versioning rules with the production functions. It has three homes, one fallback, and two keys of one
+//! partition. Its steps are:
 //!
-//! While the simulator runs the code of whole nodes, this walk runs only the records, clocks, seen clocks and contexts
-//! of [`gramme_core`]. It does ten thousand runs a second, because faults of the versioning rules show only in rare
-//! orders of few events. Beside the records it keeps the full causal past of each event. At the end, every acknowledged
-//! write must be stored, or be in the causal past of a write that is stored.
+//! - puts, deletes, stale contexts and retries;
+//! - late, duplicated and lost messages;
+//! - crashes that lose unsynced writes, a lost disk, an old backup, and a home that leaves its partition and takes it back;
+//! - pull sessions, and the handoff and removal of a hint store;
+//! - reports of durable writes, reclaim, strip, and the closing of dead incarnations.
+//!
+//! The simulator runs whole nodes, but the walk runs only the records, clocks, seen clocks and contexts of [`gramme_core`]. That allows ten
+//! thousand runs a second, which matters because bugs in the versioning rules show only in rare orders of a few events. Besides the
+//! records, it keeps the full causal past of each event. At the end, every acknowledged write must be stored, or be in the causal past of a
+//! stored write.
 //!
 //! The walk has no time, sockets or disks: each step applies a rule or a fault.
 
@@ -31,10 +34,9 @@ use std::ops::AddAssign;
 pub struct Options {
     /// Whether one home may lose a key without noticing it. The walk then ends with a full comparison of the homes.
     pub silent_loss: bool,
-    /// Whether no node crashes and no disk fails, so that homes remove far more tombstones while writes are on their
-    /// way.
+    /// Whether no node crashes and no disk fails, so that homes remove far more tombstones while writes are in flight.
     pub calm: bool,
-    /// Whether clients add to numbers, instead of writing values.
+    /// Whether clients add to counters instead of writing values.
     pub counts: bool,
     /// Whether clients change sets, instead of writing values.
     pub sets: bool,
@@ -50,9 +52,9 @@ pub struct Tally {
     pub additions: u64,
     /// The number of acknowledged writes: they were durable at a coordinator and at one more node.
     pub acked: u64,
-    /// The number of repeated attempts at writes.
+    /// The number of retried writes.
     pub retries: u64,
-    /// The number of writes for which the client used the context of an earlier put's answer.
+    /// The number of writes that used the context from an earlier put's response.
     pub chained: u64,
     /// The number of crashes and restarts.
     pub restarts: u64,
@@ -62,13 +64,13 @@ pub struct Tally {
     pub silent_losses: u64,
     /// How often a node took a new incarnation because of the tripwire.
     pub trips: u64,
-    /// The number of hint stores that were destroyed after their records were handed over.
+    /// The number of hint stores that were destroyed after their handoff.
     pub handoffs: u64,
     /// The number of pull sessions that ended successfully.
     pub pulls: u64,
     /// The number of tombstones that were removed because all homes had seen them.
     pub reclaimed: u64,
-    /// How often a home cut down the clock of a record that it changed.
+    /// How often a home pruned the clock of a record that it changed.
     pub stripped: u64,
     pub closed: u64,
     /// The number of late records that a node ignored.
@@ -104,7 +106,7 @@ impl AddAssign for Tally {
     }
 }
 
-/// A promise that a walk can break.
+/// An invariant that a walk checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
     /// At the end, every acknowledged write is stored, or is in the causal past of a write that is stored.
@@ -113,7 +115,7 @@ pub enum Promise {
     NoResurrection,
     /// All homes end with the same siblings.
     Convergence,
-    /// A read of all homes, with or without the fallback, shows what each of them has.
+    /// A read of all homes, with or without the fallback, returns what each of them has.
     ReadAgreement,
     /// One client write leaves at most one sibling.
     OneSiblingPerRequest,
@@ -121,17 +123,17 @@ pub enum Promise {
     DotsOnce,
     /// When all nodes are up and equal, the homes remove all tombstones.
     TombstonesGo,
-    /// A home removes no tombstone while an older value that another home has taken is still on its way.
+    /// A home does not remove a tombstone while an older value that another home has accepted is still in flight.
     HiddenStaysHidden,
-    /// At the end, a number has each acknowledged addition once, without those that a SET or DEL had seen.
+    /// At the end, a counter includes each acknowledged addition once, except those that a SET or DEL had seen.
     CountsOnce,
-    /// At the end, a set has the members that were added and that nobody who had seen them has removed.
+    /// At the end, a set has every added member, unless a client that had seen the addition removed it.
     Members,
     /// At the end, each entry of a stream is unread or pending in its group, unless a client has acknowledged or skipped it.
     Delivery,
 }
 
-/// A walk that broke a promise.
+/// A walk that broke an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub seed: u64,
@@ -161,35 +163,34 @@ const SHOWN_MAX: usize = 10;
 pub struct Report {
     /// How often each event happened in all walks together.
     pub tally: Tally,
-    /// How many walks broke each promise.
+    /// How many walks broke each invariant.
     pub broken: BTreeMap<Promise, u64>,
     /// The first violations, at most `SHOWN_MAX`.
     pub first: Vec<Violation>,
-    /// The seed of the first walk that broke no promise and in which a node took a new incarnation because of the
-    /// tripwire.
+    /// The seed of the first walk that broke no invariant but triggered the tripwire, so that a node took a new incarnation.
     pub tripped: Option<u64>,
 }
 
 impl Report {
-    /// Returns how many walks broke a promise.
+    /// Returns how many walks broke an invariant.
     pub fn violations(&self) -> u64 {
         self.broken.values().sum()
     }
 }
 
-/// Does one walk, and the checks at its end.
+/// Runs one walk and its final checks.
 pub fn walk(seed: u64, steps: usize, options: Options) -> Result<Tally, Violation> {
     step::walk(seed, steps, options, None)
 }
 
-/// Like [`walk`], and also describes every step, for a person who looks for a cause.
+/// Like [`walk`], but also describes every step, for debugging.
 pub fn trace(seed: u64, steps: usize, options: Options) -> (Result<Tally, Violation>, Vec<String>) {
     let mut told = Vec::new();
     let outcome = step::walk(seed, steps, options, Some(&mut told));
     (outcome, told)
 }
 
-/// Does `runs` walks, one seed after the other from `first_seed` on, and goes on after violations.
+/// Runs `runs` walks with consecutive seeds from `first_seed`, and continues after violations.
 pub fn campaign(first_seed: u64, runs: u64, steps: usize, options: Options) -> Report {
     let mut report = Report::default();
     for seed in first_seed..first_seed + runs {
@@ -209,7 +210,7 @@ pub fn campaign(first_seed: u64, runs: u64, steps: usize, options: Options) -> R
     report
 }
 
-/// Does walks until one breaks a promise, but at most `budget` walks.
+/// Runs at most `budget` walks, until one breaks an invariant.
 pub fn find(first_seed: u64, budget: u64, steps: usize, options: Options) -> Option<Violation> {
     (first_seed..first_seed + budget).find_map(|seed| step::walk(seed, steps, options, None).err())
 }

@@ -1,5 +1,5 @@
-//! The end of a walk: all faults end, the remaining messages arrive or are lost, and the homes pull from each other.
-//! Then the walk checks the promises against the true history.
+//! The end of a walk: all faults end, the remaining messages arrive or are lost, and the homes pull from each other. Then the invariants
+//! are checked against the true history.
 
 use super::step::Broken;
 use super::world::{FALLBACK, HOMES, KEYS, NODES, World, Write, writer_of, writes_of};
@@ -35,9 +35,8 @@ pub(super) fn settle_and_check(world: &mut World<'_>, silent_loss: bool) -> Resu
     (0..KEYS).try_for_each(|key| check(world, key, &doubtful))
 }
 
-/// Checks that the homes show the same values before any audit. It leaves out writes that a client has repeated: if a
-/// repeated attempt arrives after some homes have removed the key's tombstone, it is a new write to them, while the
-/// other homes still know the write and drop it.
+/// Checks that the homes have the same values before any audit. Retried writes are excluded: if a retry arrives after some homes have
+/// removed the key's tombstone, it is a new write to them, while the other homes still know the write and drop it.
 fn same_values(world: &World<'_>, key: usize) -> Result<(), Broken> {
     let values = |at: usize| -> BTreeSet<usize> {
         let siblings = world.nodes[at].live.records[key].siblings();
@@ -124,9 +123,9 @@ fn restore_late(world: &mut World<'_>) {
     }
 }
 
-/// Compares the homes in full, as an audit does. This finds rows that a home has lost although its seen clock covers
-/// them. If two homes have equal frontiers and only one shows a value, the value is kept: nobody can say whether the one
-/// has brought back a deleted value or the other has lost it. Returns these values.
+/// Compares the homes in full, as an audit does. This finds rows that a home has lost although its seen clock covers them. If two homes
+/// have equal frontiers and only one has a value, the value is kept, because there is no way to tell whether one resurrected a deleted
+/// value or the other lost it. Returns these values.
 fn compare_in_full(world: &mut World<'_>) -> Vec<Dot> {
     let mut doubtful = Vec::new();
     for key in 0..KEYS {
@@ -167,7 +166,7 @@ fn check(world: &World<'_>, key: usize, doubtful: &[Dot]) -> Result<(), Broken> 
             format!("key {key}: node {} shows {first:?}, node {at} shows {here:?}", HOMES[0])
         })?;
     }
-    // An expired value has gone as a deleted one has.
+    // Expiry counts as a delete.
     let ends = |w: &Write| w.delete || w.lives > 0;
     let in_key = || world.writes.iter().enumerate().filter(|(_, w)| w.key == key);
     for (number, write) in in_key() {
@@ -184,8 +183,7 @@ fn check(world: &World<'_>, key: usize, doubtful: &[Dot]) -> Result<(), Broken> 
     })?;
     let with_hints = world.read(key, &[HOMES[0], FALLBACK]).0;
     for visible in shown.iter().copied().chain(values(&with_hints)) {
-        // If a retry arrives after its write was overwritten and forgotten, it may leave one false sibling. A value in
-        // doubt is kept.
+        // If a retry arrives after its write was overwritten and forgotten, it may leave one false sibling. A doubtful value is kept.
         let dots = &world.writes[visible].dots;
         let once = dots.len() == 1 && !doubtful.contains(&dots[0]);
         let by = world.writes.iter().position(|w| w.key == key && w.acked && w.past.has(visible));
@@ -196,11 +194,10 @@ fn check(world: &World<'_>, key: usize, doubtful: &[Dot]) -> Result<(), Broken> 
     HOMES.into_iter().try_for_each(|at| check_reclaimed(world, at, key))
 }
 
-/// Checks that no tombstone is left when all homes are up and equal. A tombstone may stay if its clock names an
-/// incarnation
+/// Checks that no tombstone is left when all homes are up and equal. A tombstone may stay if its clock names an incarnation
 ///
-/// * that no node has on disk, because clients of the walk may get an answer before the sync, or
-/// * of which nodes have frozen a write that only a lost disk had. Such an incarnation is never closed.
+/// * that no node has on disk, because clients of the walk may get a response before the sync, or
+/// * whose frozen set includes a write that only a lost disk had. Such an incarnation is never closed.
 fn check_reclaimed(world: &World<'_>, at: usize, key: usize) -> Result<(), Broken> {
     let record = &world.nodes[at].live.records[key];
     let dead = !record.is_empty() && record.siblings().iter().all(|s| s.is_dead(u64::MAX));

@@ -4,12 +4,12 @@ use super::{Options, Report, campaign, trace};
 use clap::Args;
 use std::process::ExitCode;
 
-/// Walk at random over the versioning rules, with the production functions.
+/// Test the versioning rules with a random walk over the production functions.
 ///
 /// Example: gramme-sim walk --runs 100000 --steps 160
 #[derive(Args, Clone, Debug)]
 pub struct WalkArguments {
-    /// How many walks to do
+    /// How many walks to run
     #[arg(long, default_value_t = 20_000)]
     pub runs: u64,
     /// How many steps each walk has
@@ -21,10 +21,10 @@ pub struct WalkArguments {
     /// Let one home lose a key without noticing it
     #[arg(long)]
     pub silent: bool,
-    /// Crash no node, and let homes remove more tombstones while writes are on their way
+    /// Never crash a node, so that homes remove more tombstones while writes are in flight
     #[arg(long)]
     pub calm: bool,
-    /// Let clients add to numbers
+    /// Let clients add to counters
     #[arg(long)]
     pub counts: bool,
     /// Let clients change sets
@@ -35,7 +35,7 @@ pub struct WalkArguments {
     pub trace: bool,
 }
 
-/// Runs the command and prints the results. Fails if a walk broke a promise.
+/// Runs the command and prints the results. Fails if a walk broke an invariant.
 pub fn run_cli(arguments: &WalkArguments) -> ExitCode {
     let WalkArguments { silent: silent_loss, calm, counts, sets, .. } = *arguments;
     let options = Options { silent_loss, calm, counts, sets };
@@ -48,7 +48,7 @@ pub fn run_cli(arguments: &WalkArguments) -> ExitCode {
     println!("{}", summary(arguments, &report));
     report.first.iter().for_each(|violation| println!("{violation}"));
     if let Some(seed) = report.tripped.filter(|_| !arguments.silent) {
-        println!("a tripwire rang without a silent loss: first in seed {seed}");
+        println!("a tripwire fired without a silent loss: first in seed {seed}");
     }
     if report.violations() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

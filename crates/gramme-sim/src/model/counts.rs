@@ -1,6 +1,5 @@
-//! Walks in which clients add to numbers, set them and delete them. Every addition to a key is another power of 4, and
-//! every SET a number above their sum. So the digits at the end say which SET came last, which additions the number has,
-//! and how often.
+//! Walks in which clients add to counters, set them and delete them. Each addition to a key is a different power of 4, and each SET writes
+//! a value above their sum. The digits of the final value therefore show which SET came last, and how often each addition was applied.
 
 use super::Promise;
 use super::check::ensure;
@@ -11,7 +10,7 @@ use gramme_core::counter::{self, Change, whole};
 use gramme_core::{Context, Frontier, Record, RequestId, Stamp};
 use std::rc::Rc;
 
-/// The additions to one key, so that their sum fits into 64 bits.
+/// The maximum number of additions to one key, so that their sum fits in 64 bits.
 const ADDITIONS_MAX: usize = 24;
 /// The bits that the additions take.
 const SUM_BITS: u32 = 2 * ADDITIONS_MAX as u32;
@@ -22,11 +21,11 @@ pub(super) fn start(write: usize) -> i64 {
 }
 
 impl World<'_> {
-    /// Lets a client add to a number, set it or delete it. Only homes add. They read others first, and keep what
-    /// they have read.
+    /// Lets a client add to a counter, set it or delete it. Only homes apply additions. They first read from other nodes, and store the
+    /// result.
     pub(super) fn count(&mut self, at: usize, key: usize) {
         if at == FALLBACK && self.runs_kept < usize::MAX {
-            // With few runs kept, a fallback that has an old copy of the number may still count what has gone.
+            // With few runs kept, a fallback with an old copy of the counter may still count deleted additions.
             return;
         }
         let adds = at != FALLBACK && self.rng.chance(700);
@@ -72,13 +71,13 @@ impl World<'_> {
     }
 }
 
-/// Returns the name of every second addition.
+/// Returns the request id of an addition. Only every second one has an id.
 fn name_of(key: usize, by: i64) -> Option<RequestId> {
     let is_named = by > 0 && by.trailing_zeros().is_multiple_of(4);
     is_named.then(|| RequestId((key as u128 + 1) << 100 | by as u128))
 }
 
-/// Checks that all homes show the same number, and that it has each addition that it should have, once.
+/// Checks that all homes have the same value, and that it includes each addition that it should, exactly once.
 pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
     let shown = |record: &Record| {
         let mut record = record.clone();
@@ -104,13 +103,13 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
     let seen_by = |number: usize, acked: bool| {
         in_key().any(|(_, by)| by.adds == 0 && (by.acked || !acked) && by.past.has(number))
     };
-    // An addition that no SET or DEL has seen may arrive when the key is forgotten. It brings what it was added to.
+    // An addition that no SET or DEL has seen may arrive after the key was reclaimed. It brings back the value that it was added to.
     let came_along = |number: usize| {
         let brings = |(by, write): (usize, &Write)| write.past.has(number) && !seen_by(by, true);
         was_forgotten(world, key) && in_key().filter(|(_, write)| write.adds > 0).any(brings)
     };
     for (number, write) in in_key().filter(|(_, write)| write.adds > 0) {
-        // All attempts at an addition are one.
+        // All attempts at an addition count as one.
         let attempts = || in_key().filter(|(_, other)| other.adds == write.adds).map(|it| it.0);
         let least = i64::from(write.acked && !expires && !attempts().any(|it| seen_by(it, false)));
         let most = i64::from(attempts().any(|it| !seen_by(it, true) || came_along(it)));
@@ -132,8 +131,8 @@ pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
     })
 }
 
-/// Whether a message has brought back a write that its coordinator had lost in a crash, after the key was deleted and
-/// forgotten. With it comes whatever it was added to, as the old value comes with such a write to any other key.
+/// Whether a message has brought back a write that its coordinator lost in a crash, after the key was deleted and reclaimed. The value that
+/// it was added to comes back with it, just as the old value does with such a write to any other key.
 fn is_back(world: &World<'_>, key: usize) -> bool {
     let is_lost = |write: usize| world.writes[write].coordinators == 0;
     let (record, past) = world.read(key, &HOMES);

@@ -1,5 +1,5 @@
-//! The steps of a walk that remove something for good: homes remove what all have seen, and nodes close dead
-//! incarnations, one message at a time.
+//! The steps of a walk that remove something permanently: homes reclaim what all have seen, and nodes close dead incarnations, one message
+//! at a time.
 
 use super::world::{FALLBACK, HOMES, Message, NODES, World};
 use gramme_core::closed::{self, Closed, End, agreed, union};
@@ -8,8 +8,7 @@ use gramme_core::seen::SeenRow;
 use gramme_core::{Frontier, Incarnation, Record, Seen};
 use std::rc::Rc;
 
-/// A close that is under way, with the set of writes at which nodes freeze the incarnation, and the nodes that have
-/// done so, as bits.
+/// A close in progress: the set of writes at which nodes freeze the incarnation, and a bitmask of the nodes that have done so.
 pub(super) struct Proposal {
     incarnation: Incarnation,
     set: SeenRow,
@@ -48,7 +47,7 @@ impl World<'_> {
         self.tell(|| format!("node {at} reclaims below {:?}", seen_by_all.bases()));
     }
 
-    /// Takes the next step of the close that is under way, or begins another one.
+    /// Takes the next step of the close in progress, or begins a new one.
     pub(super) fn close_somewhere(&mut self) {
         match self.closing.take() {
             Some(proposal) => self.advance(proposal),
@@ -123,10 +122,9 @@ impl World<'_> {
         }
     }
 
-    /// Closes an incarnation at a node with its final set. Only a replica that has lost its data since it froze the
-    /// incarnation can hold void writes. It drops the whole records of these writes, and must pull everything again.
-    /// Those records had dots that the replica itself gave, so it also takes a new incarnation; otherwise another
-    /// replica that still has the records would set off the tripwire.
+    /// Closes an incarnation at a node with its final set. Only a replica that has lost its data since it froze the incarnation can have
+    /// void writes. It drops their whole records, and must pull everything again. Those records had dots that the replica itself assigned,
+    /// so it also takes a new incarnation; otherwise another replica that still has the records would trigger the tripwire.
     pub(super) fn end(&mut self, at: usize, incarnation: Incarnation, set: &SeenRow) {
         let live = &mut self.nodes[at].live;
         if live.closed.is_closed(incarnation) {

@@ -1,6 +1,6 @@
-//! Walks in which clients add members to hashes, sets, sorted sets or lists, remove them, add to a number among them, and delete the whole. At the end a
-//! member must be there if somebody has added it, and nobody who had seen that has removed it. The number must have each addition
-//! once that no DEL has seen. Every addition to a key is another power of 4.
+//! Walks over hashes, sets, sorted sets and lists. Clients add and remove members, add to a counter among them, and delete the whole
+//! collection. At the end, an added member must be present unless a client that had seen the addition removed it. The counter must include,
+//! once, each addition that no DEL has seen. Each addition to a key is a different power of 4.
 
 use super::Promise;
 use super::check::ensure;
@@ -18,8 +18,8 @@ const FIRST_SUM: i64 = 16;
 const SUM: Bytes = Bytes::from_static(b"sum");
 
 impl World<'_> {
-    /// Lets a client add or remove a member, add to the number, or delete all. Any node takes that, whatever it has of the
-    /// collection.
+    /// Lets a client add or remove a member, add to the counter, or delete the collection. Any node accepts this, however much of the
+    /// collection it has.
     pub(super) fn change_set(&mut self, at: usize, key: usize) {
         if self.writes.len() == WRITES_MAX {
             return;
@@ -61,7 +61,7 @@ fn name_of(member: i64) -> Bytes {
     Bytes::from(member.to_string())
 }
 
-/// Checks that all homes show the same members, and those that they should.
+/// Checks that all homes have the same members, and that they are the right ones.
 pub(super) fn check(world: &World<'_>, key: usize) -> Result<(), Broken> {
     if world.kind == Kind::Stream {
         return super::streams::check(world, key);

@@ -14,8 +14,8 @@ pub(super) fn walk(
     let mut world = World::new(seed, told);
     if options.counts {
         (world.counts, world.clients_retry) = (true, false);
-        // Calm walks reach the rules for many runs. If a process crashes, and a message of it arrives after homes have
-        // forgotten its run, the run counts again. Real records have so many runs only after long, and walks are short.
+        // Calm walks exercise the rules for counters with many runs. If a process crashes, and one of its messages arrives after the homes
+        // have forgotten its run, the run counts again. Real records take a long time to collect that many runs, and walks are short.
         world.runs_kept = if options.calm { 2 } else { usize::MAX };
     }
     if options.sets {
@@ -49,8 +49,8 @@ impl World<'_> {
             42..=57 => self.at_a_living_node(|world, at| world.sync(at)),
             58..=69 => self.pull_somewhere(),
             70..=75 => self.report_somewhere(),
-            // A home that has lost a key in silence still says that it has seen the key's writes. If the others then
-            // have them only in late messages, they drop them. No rule can prevent that.
+            // A home that has silently lost a key still reports that it has seen the key's writes. If the others then get those writes only
+            // in late messages, they drop them. No rule can prevent that.
             76..=79 if silent_loss => self.report_somewhere(),
             76..=79 => {
                 let pulls = self.rng.chance(500);
@@ -95,8 +95,8 @@ impl World<'_> {
         }
     }
 
-    /// Lets all homes that are up tell each other at once what they have seen, and remove what they may. If `pulls` is
-    /// set, they first pull from each other.
+    /// Lets all running homes report to each other at once what they have seen, and reclaim what they can. If `pulls` is set, they first
+    /// pull from each other.
     fn exchange(&mut self, pulls: bool) {
         let on_its_way = std::mem::take(&mut self.wire);
         let up: Vec<usize> = HOMES.into_iter().filter(|&at| self.nodes[at].alive).collect();
@@ -174,7 +174,7 @@ impl World<'_> {
         }
     }
 
-    /// Repeats any earlier write at any coordinator.
+    /// Retries a random earlier write at a random coordinator.
     fn retry(&mut self) {
         let at = self.rng.index(NODES);
         if self.nodes[at].alive && !self.writes.is_empty() {
@@ -184,7 +184,7 @@ impl World<'_> {
         }
     }
 
-    /// Delivers a message: sometimes twice, and sometimes one that was delayed for long.
+    /// Delivers a message, sometimes twice, and sometimes after a long delay.
     fn receive(&mut self) {
         if self.rng.chance(40) && !self.late.is_empty() {
             let at = self.rng.index(self.late.len());
@@ -256,5 +256,5 @@ impl World<'_> {
     }
 }
 
-/// A broken promise, with a description.
+/// A broken invariant, with a description.
 pub(super) type Broken = (Promise, String);

@@ -1,7 +1,7 @@
 //! Walks over a stream with a consumer group. Clients add, read, claim, acknowledge and trim entries at any node. In half of the walks they
-//! also move and destroy the group and delete the key, and their writes meet a newer stream than they have read.
+//! also move and destroy the group, delete the key, and write to a newer state of the stream than they read.
 //!
-//! At the end each entry must be unread or pending, unless a client has acknowledged it, skipped it, or dropped it while it was pending.
+//! At the end, each entry must be unread or pending, unless a client acknowledged it, skipped it, or dropped it while it was pending.
 
 use super::Promise;
 use super::check::ensure;
@@ -19,15 +19,15 @@ use std::sync::Arc;
 const GROUP: Bytes = Bytes::from_static(b"workers");
 const CONSUMERS: [&str; 2] = ["ann", "bob"];
 
-/// What clients have done with the entries. The number in an id is that of the write which has added the entry, so ids are unique.
+/// What clients have done with the entries. An id's sequence number is that of the write that added the entry, so ids are unique.
 #[derive(Default)]
 pub(super) struct History {
-    /// Whether clients do more than producers and consumers do.
+    /// Whether clients also move and destroy the group, delete the key, and race with other writes.
     is_rough: bool,
     added: Vec<Id>,
     /// Each delivery, with the number of its write.
     delivered: Vec<(usize, Id)>,
-    /// The entries that need not reach a consumer any more.
+    /// The entries that no longer have to reach a consumer.
     released: BTreeSet<Id>,
     removed: BTreeSet<Id>,
 }
