@@ -20,18 +20,18 @@ use std::path::Path;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme put carts u42 pen\n  gramme put carts u42 --content-type application/json < cart.json\n  gramme put carts u42 pen --context \"$(gramme get carts u42 --context)\"\n  gramme put sessions s1 token --ttl 3600\n\nWithout --context or --replace nothing is overwritten unseen: the value becomes a sibling of what\nis there, except in a bucket of mode lww."
+    after_help = "Examples:\n  gramme put carts u42 pen\n  gramme put carts u42 --content-type application/json < cart.json\n  gramme put carts u42 pen --context \"$(gramme get carts u42 --context)\"\n  gramme put sessions s1 token --ttl 3600\n\nWithout --context or --replace nothing is overwritten: the value becomes a sibling of the current\none, except in a bucket of mode lww."
 )]
 pub(crate) struct Put {
     #[command(flatten)]
     key: KeyArguments,
-    /// The value; it is read from stdin if it is left out
+    /// The value; read from stdin if omitted
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
-    /// Replace exactly what the reader of this context saw
+    /// Replace exactly the versions that this context covers
     #[arg(long, value_name = "CONTEXT")]
     context: Option<String>,
-    /// Read the key first, and replace what is there
+    /// Read the key first, and replace its current value
     #[arg(long, conflicts_with = "context")]
     replace: bool,
     /// The content type to store with the value [default: application/octet-stream]
@@ -40,13 +40,13 @@ pub(crate) struct Put {
     /// Metadata to store with the value; may be repeated
     #[arg(long, value_name = "NAME=TEXT", value_parser = named)]
     meta: Vec<(String, String)>,
-    /// How long the value lives, in seconds
+    /// The value's time to live, in seconds
     #[arg(long, value_name = "SECONDS")]
     ttl: Option<u64>,
     /// Override the bucket's settings for this write, such as "w=all; timeout=2s"
     #[arg(long, value_name = "TEXT")]
     consistency: Option<String>,
-    /// Write only if there is no value; not a lock while nodes fail
+    /// Write only if there is no value; not safe as a lock during node failures
     #[arg(long, conflicts_with_all = ["if_present", "if_match", "replace"])]
     if_absent: bool,
     /// Write only if there is a value
@@ -55,13 +55,13 @@ pub(crate) struct Put {
     /// Write only if the key still has this ETag
     #[arg(long, value_name = "ETAG", conflicts_with = "replace")]
     if_match: Option<String>,
-    /// Answer when enough nodes have the value in memory, before it is on their disks
+    /// Return once enough nodes have the value in memory, before it is on disk
     #[arg(long)]
     buffered: bool,
-    /// Print on stderr which nodes were asked, and when each answered
+    /// Print on stderr which nodes were contacted, and when each replied
     #[arg(long)]
     explain: bool,
-    /// Print the new context, the acknowledgements and the node that answered, as JSON
+    /// Print the new context, the acknowledgements and the responding node as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -117,8 +117,8 @@ impl Put {
     }
 }
 
-/// Writes a value over what a read of the key has found. If the key was never written, the read had no context, and some
-/// buckets take no write without one. There the write is sent with the condition that the key still has no value.
+/// Writes a value that replaces what a read returned. A read of a key that was never written has no context, and some buckets reject writes
+/// without one. In that case the write is resent, on condition that the key is still absent.
 pub(crate) async fn put_over(
     client: &Client,
     bucket: &str,
@@ -136,7 +136,7 @@ pub(crate) async fn put_over(
     }
 }
 
-/// Tells users of tools that read `-` and `@FILE` that the value is this very text.
+/// Warns that `-` and `@FILE` are stored literally, for users of tools that treat them specially.
 fn remark(value: &OsStr) {
     if value == "-" {
         eprintln!("the value is \"-\" itself: leave it out to read the value from stdin");
@@ -148,12 +148,12 @@ fn remark(value: &OsStr) {
     }
 }
 
-/// Returns an ETag as HTTP headers have it. The shell often removes the quotes that the user typed.
+/// Quotes an ETag as in HTTP headers. The shell often strips the quotes that the user typed.
 fn quoted(etag: &str) -> String {
     if etag.starts_with('"') { etag.to_string() } else { format!("\"{etag}\"") }
 }
 
-/// Returns the answer to a write as JSON.
+/// Formats the response to a write as JSON.
 pub(crate) fn as_json(written: &Written) -> Json {
     json!({
         "context": written.context.as_str(),
@@ -170,11 +170,11 @@ fn named(typed: &str) -> Result<(String, String), String> {
     Ok((name.to_string(), text.to_string()))
 }
 
-/// The status of an answer to a write that has no context in a bucket that wants one.
+/// The HTTP status for a write without a context to a bucket that requires one.
 pub(crate) const CONTEXT_REQUIRED: u16 = 428;
 
-/// Reads the value from stdin, but not more than a node accepts. If stdin is `/dev/null`, as in cron jobs, it fails,
-/// because nobody meant to store an empty value.
+/// Reads the value from stdin, up to the size that a node accepts. Fails if stdin is `/dev/null`, as in cron jobs, because an empty value
+/// is then not intended.
 fn from_stdin(name: &str) -> Result<Vec<u8>, Failure> {
     let unreadable = |e| Failure::failed(format!("the value could not be read from stdin: {e}"));
     let stdin = std::io::stdin();

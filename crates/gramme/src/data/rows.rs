@@ -1,12 +1,11 @@
-//! The rows of a file, one at a time: `import` reads them, and `export` writes them.
+//! File formats for rows, which `import` reads and `export` writes one row at a time.
 //!
-//! A row is a JSON object with its columns in the order of the file. TSV is the plain form (IANA
-//! text/tab-separated-values): it has no quoting, so a quote is an ordinary character, and a field can contain neither
-//! a tab nor an end of line. CSV follows RFC 4180. JSON lines have one object each, which is kept byte for byte. In
-//! the format `entries`, each line has a key with everything that is stored under it.
+//! A row is a JSON object with its columns in file order. TSV follows IANA's text/tab-separated-values: it has no quoting, so a quote is an
+//! ordinary character, and a field cannot contain a tab or a line break. CSV follows RFC 4180. JSON Lines has one object per line, which is
+//! kept byte for byte. In the `entries` format, each line has a key and everything stored under it.
 //!
-//! Invariant: if a format writes rows, the same format reads the same rows back. A row that a format cannot hold is
-//! refused with its key, never changed to fit. A file that could be read in two ways is refused as well.
+//! Invariant: every format reads back exactly the rows that it wrote. A row that a format cannot represent is rejected and reported by key,
+//! never altered to fit. An ambiguous file is rejected too.
 
 mod decode;
 mod entry;
@@ -36,21 +35,21 @@ use std::path::Path;
 pub(crate) enum Format {
     /// Tab-separated values with a header line, without quoting
     Tsv,
-    /// Comma-separated values with a header line, quoted as RFC 4180 says
+    /// Comma-separated values with a header line, quoted as in RFC 4180
     Csv,
-    /// One JSON object a line, as it was stored; one array of them is read too
+    /// One JSON object per line, as it was stored; import also accepts an array of objects
     Jsonl,
-    /// One line for each key, of any type, with all its siblings, bytes, metadata and expiry
+    /// One line per key of any type, with all its siblings, bytes, metadata and expiry
     Entries,
 }
 
 impl Format {
-    /// Returns the format of a file that is read. Behind the format its name may say more, as in `rows.csv.gz`.
+    /// Infers the format of an input file, whose name may have one more extension, as in `rows.csv.gz`.
     pub(crate) fn promised(path: &Path) -> Option<Format> {
         Format::of(path).or_else(|| Format::of(Path::new(path.file_stem()?)))
     }
 
-    /// Returns the format that belongs to a file's name.
+    /// Returns the format for a file's extension.
     pub(crate) fn of(path: &Path) -> Option<Format> {
         match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
             "tsv" | "tab" => Some(Format::Tsv),
@@ -61,18 +60,18 @@ impl Format {
     }
 }
 
-/// What the user says about a file, because the file itself does not show it.
+/// Parsing options that the user supplies, because they cannot be detected from the file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
     pub(crate) encoding: Option<&'static Encoding>,
     pub(crate) separator: Option<u8>,
-    /// Whether a backslash makes the next character an ordinary one.
+    /// Whether a backslash escapes the next character.
     pub(crate) backslashes: bool,
-    /// Whether an apostrophe before a formula belongs to its field.
+    /// Whether an apostrophe before a formula is part of the field.
     pub(crate) verbatim: bool,
     /// The names of the columns, if the file has no header.
     pub(crate) columns: Vec<String>,
-    /// The member that holds the rows, if the file is one JSON object around them.
+    /// The field that holds the rows, if the file is a single JSON object.
     pub(crate) rows: Option<String>,
 }
 
@@ -93,18 +92,18 @@ pub(crate) struct Stored {
     pub(crate) content_type: Option<String>,
     pub(crate) meta: BTreeMap<String, String>,
     pub(crate) life: Life,
-    /// The same value in the exact form, if it comes from an entry.
+    /// The same value in the exact format, if it comes from an entry.
     pub(crate) exact: Option<Exact>,
 }
 
-/// A value of an entry, as nodes take it under `Gramme-Exact`.
+/// An entry's value, in the form that nodes accept with `Gramme-Exact`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Exact {
     pub(crate) json: Bytes,
     pub(crate) is_collection: bool,
     /// See [`may_be_collection`].
     pub(crate) may_be_collection: bool,
-    /// Whether a plain PUT, which is all that earlier releases take, would store something else.
+    /// Whether an ordinary PUT, which is all that earlier releases accept, would store something different.
     pub(crate) is_required: bool,
 }
 
@@ -118,13 +117,13 @@ impl Stored {
     }
 }
 
-/// How long a value lives.
+/// When a value expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Life {
-    /// As long as the bucket's settings say.
+    /// After the bucket's default TTL.
     Usual,
     Forever,
-    /// Until this time, in milliseconds since 1970.
+    /// At this time, in Unix milliseconds.
     Until(u64),
 }
 

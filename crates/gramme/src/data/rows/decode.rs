@@ -1,8 +1,8 @@
-//! Decodes the text of a file to UTF-8, whatever its encoding. The encoding follows from a byte-order mark, from NULs
-//! that only UTF-16 has, or from `--encoding`. Old code pages look alike, so none is ever guessed.
+//! Decodes a file's text to UTF-8. The encoding comes from a byte-order mark, from the NULs that only UTF-16 has, or from `--encoding`.
+//! Legacy code pages look alike, so they are never guessed.
 //!
-//! UTF-8 is passed on unchanged, so that only the row with an invalid byte is refused. In other encodings an invalid
-//! byte ends the file; no byte is ever replaced.
+//! UTF-8 passes through unchanged, so an invalid byte rejects only its own row. In other encodings an invalid byte is a fatal error: no
+//! byte is ever replaced.
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::io::{self, BufRead, Chain, Cursor, Read};
@@ -14,17 +14,15 @@ pub(super) struct Text<R> {
     decoder: Option<Decoder>,
     decoded: Vec<u8>,
     taken: usize,
-    /// The number of decoded line ends, for error messages.
+    /// The number of line breaks decoded so far, for error messages.
     lines: u64,
     finished: bool,
 }
 
 impl<R: BufRead> Text<R> {
-    /// Finds the encoding from the first bytes. `named` is the encoding that the user gave; a byte-order mark
-    /// overrides it.
+    /// Detects the encoding from the first bytes. `requested` is the encoding that the user gave; a byte-order mark overrides it.
     pub(super) fn new(mut input: R, named: Option<&'static Encoding>) -> Result<Text<R>, String> {
-        // The loop reads only until a byte-order mark would be complete, so that it does not wait for more input than
-        // necessary.
+        // Read only enough for a byte-order mark, so as not to block on more input than necessary.
         let mut first = Vec::new();
         while first.len() < MARK_BYTES {
             let part = input.fill_buf().map_err(super::unreadable)?;
@@ -101,7 +99,7 @@ impl<R: BufRead> Read for Text<R> {
     }
 }
 
-/// Returns the encoding with this name; each encoding has several.
+/// Looks up an encoding by any of its names.
 pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label(name.trim().as_bytes()).ok_or_else(|| {
         "not known: use a name that browsers know, such as windows-1252, iso-8859-2, shift_jis or utf-16le"
@@ -109,7 +107,7 @@ pub(crate) fn named(name: &str) -> Result<&'static Encoding, String> {
     })
 }
 
-/// Returns the encoding that the first bytes prove. No text begins with a NUL, unless each character has two bytes.
+/// Detects the encoding from the first bytes. A NUL among the first two can only mean UTF-16.
 fn marked(first: &[u8]) -> Option<&'static Encoding> {
     match first {
         [0xef, 0xbb, 0xbf, ..] => Some(UTF_8),
@@ -119,7 +117,7 @@ fn marked(first: &[u8]) -> Option<&'static Encoding> {
     }
 }
 
-/// The first bytes of files that users take for text, with what these files are.
+/// The magic bytes of files that users mistake for text, each with a description.
 const NO_TEXT: [(&[u8], &str); 9] = [
     (b"\xff\xfe\0\0", "UTF-32 text: save it as UTF-8"),
     (b"\0\0\xfe\xff", "UTF-32 text: save it as UTF-8"),
@@ -135,6 +133,6 @@ const NO_TEXT: [(&[u8], &str); 9] = [
     (b"PAR1", "a Parquet file: save its table as CSV"),
 ];
 const MARK_BYTES: usize = 4;
-/// How many bytes are decoded at a time. A byte of an old code page needs up to three bytes in UTF-8.
+/// How many bytes are decoded at a time. One byte of a legacy code page becomes up to three in UTF-8.
 const PART_BYTES: usize = 64 << 10;
 const DECODED_BYTES_MIN: usize = 16;

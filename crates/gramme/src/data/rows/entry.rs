@@ -1,5 +1,4 @@
-//! Reads a line of `gramme export --format entries`: a key with all its values, as nodes list it over HTTP
-//! (`docs/format/entries.md`).
+//! Parses a line of `gramme export --format entries`: a key with all its values, as nodes list it over HTTP (`docs/format/entries.md`).
 
 use super::{Exact, Life, Stored, object};
 use base64::Engine as _;
@@ -42,7 +41,7 @@ pub(crate) fn entry_values(line: &[u8]) -> Result<Vec<ExactValue<'_>>, String> {
     Entry::parse(line)?.values.into_iter().map(|json| ExactValue::parse(json.get().as_bytes())).collect()
 }
 
-/// Whether a value may be the JSON text that earlier releases have listed in place of a collection.
+/// Returns whether a value may be the JSON text that earlier releases listed in place of a collection.
 pub(crate) fn may_be_collection(value: &ExactValue<'_>) -> bool {
     let is_compound = |text: Bytes| matches!(text.first(), Some(b'{' | b'['));
     !value.is_typed()
@@ -51,7 +50,7 @@ pub(crate) fn may_be_collection(value: &ExactValue<'_>) -> bool {
         && value.view().is_ok_and(|text| text.is_some_and(is_compound))
 }
 
-/// Whether a line of JSON looks like an entry, which a row never does by chance.
+/// Returns whether a line of JSON has the fields of an entry, which a row does not have by accident.
 pub(super) fn is_entry(text: &[u8]) -> bool {
     let text = String::from_utf8_lossy(text);
     let names = ["siblings", "context", "values"];

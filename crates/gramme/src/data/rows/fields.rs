@@ -1,8 +1,7 @@
 //! Splits lines into the fields of a row.
 //!
-//! This module does not use the crate `csv`, because that crate accepts every file, whatever its quotes. A quote that
-//! is never closed swallows all rows after it, and `"5" pipe` loses a character. This module follows the same rules,
-//! but refuses a file that can be read in two ways.
+//! This does not use the `csv` crate, which accepts any quoting, however broken: an unclosed quote swallows all later rows, and `"5" pipe`
+//! loses a character. This module follows the same rules, but rejects ambiguous files.
 
 use super::lines::{Line, Lines};
 use gramme_core::limits::ROW_BYTES_MAX;
@@ -12,11 +11,11 @@ use std::io::BufRead;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dialect {
     pub(super) separator: u8,
-    /// Whether a field that begins with a quote also ends with one, as in RFC 4180.
+    /// Whether fields can be quoted, as in RFC 4180.
     pub(super) quotes: bool,
-    /// Whether there are spaces before each field that do not belong to it.
+    /// Whether each field is preceded by spaces that are not part of it.
     pub(super) spaced: bool,
-    /// Whether a backslash makes the next character an ordinary one.
+    /// Whether a backslash escapes the next character.
     pub(super) backslashes: bool,
 }
 
@@ -24,11 +23,11 @@ pub(super) struct Dialect {
 pub(super) struct Field {
     pub(super) text: Vec<u8>,
     pub(super) quoted: bool,
-    /// Whether there are spaces before the field, whether they belong to it or not.
+    /// Whether the field is preceded by spaces, whether or not they are part of it.
     pub(super) indented: bool,
 }
 
-/// An error after which the beginning of the next row is unknown.
+/// An error after which the start of the next row is unknown.
 #[derive(Debug)]
 pub(super) enum Fault {
     /// The text ends inside quotes.
@@ -56,8 +55,7 @@ impl Dialect {
         let mut at = 0;
         loop {
             let spaces = if self.separator == b' ' { 0 } else { blanks(&line.text[at..]) };
-            // If a field has spaces and then a quote, the spaces do not belong to it: a program that writes such a
-            // text puts quotes around all of it.
+            // Spaces before an opening quote are not part of the field: a program that meant them would have quoted them too.
             let is_quoted = self.quotes && line.text.get(at + spaces) == Some(&b'"');
             if self.spaced || is_quoted {
                 at += spaces;
@@ -123,7 +121,7 @@ impl Dialect {
                     *at += 1;
                 }
                 Some(b'"') => break,
-                // A backslash before the end of a line only says that the field continues.
+                // A backslash at the end of a line only marks that the field continues.
                 Some(b'\\') if self.backslashes && *at + 1 == line.text.len() => {}
                 Some(byte) => field.text.push(self.escaped(*byte, line.text.get(*at + 1), at)),
             }
@@ -153,8 +151,7 @@ impl Dialect {
         }))
     }
 
-    /// Returns the character that this byte stands for. After a backslash that is the next byte, and `at` moves on to
-    /// it.
+    /// Returns the character that this byte stands for. For an escaping backslash that is the next byte, and `at` advances to it.
     fn escaped(self, byte: u8, next: Option<&u8>, at: &mut usize) -> u8 {
         match next {
             Some(next)

@@ -1,17 +1,17 @@
-//! Keeps a spreadsheet from running a field of TSV or CSV as a formula. `export` puts an apostrophe before such a field, and `import`
-//! takes it away. A formula that has apostrophes before it already gets one more, so every text comes back as it was.
+//! Prevents formula injection when a spreadsheet opens TSV or CSV. `export` prefixes a formula with an apostrophe, and `import` removes it.
+//! A formula that already starts with apostrophes gets one more, so every text survives a round trip.
 //!
-//! Programs read these files too. So a field stays as it is if it only begins as formulas do: a negative number, a telephone number,
-//! `@name`, or a sentence behind a dash.
+//! Programs read these files too, so a field is left alone if it merely starts like a formula: a negative number, a phone number, `@name`,
+//! or a sentence after a dash.
 
 use super::fields::Field;
 
-/// Returns a field as `export` writes it, if that differs.
+/// Returns the escaped field, or `None` if it needs no escaping.
 pub(super) fn escaped(field: &str) -> Option<String> {
     is_formula(field).then(|| format!("'{field}"))
 }
 
-/// Makes fields what they were before `export` wrote them. Returns whether one has changed.
+/// Undoes the escaping of `export`. Returns whether any field changed.
 pub(super) fn unescape(fields: &mut [Field]) -> bool {
     let mut has_changed = false;
     for field in fields.iter_mut().filter(|field| field.text.starts_with(b"'")) {
@@ -27,21 +27,21 @@ fn unescaped(field: &str) -> Option<&str> {
 }
 
 fn is_formula(field: &str) -> bool {
-    // Spreadsheets pass over blanks, and take quotes away also in TSV.
+    // Spreadsheets skip leading whitespace, and strip quotes even in TSV.
     let text =
         field.trim_start_matches(|c: char| c.is_whitespace() || c.is_control() || "'\"\u{feff}".contains(c));
     let mut rest = text.chars();
     match rest.next() {
-        // No formula begins as the encoded words of mail do: `=?utf-8?q?`.
+        // No formula starts like a MIME encoded word: `=?utf-8?q?`.
         Some('=') => !rest.as_str().is_empty() && !rest.as_str().starts_with('?'),
         Some('+' | '-' | '@') => text.parse::<f64>().is_err() && computes(rest.as_str()),
-        // Spreadsheets in East Asia also take the wide signs.
+        // East Asian spreadsheets also accept the full-width signs.
         Some('＝' | '＋' | '－' | '＠') => true,
         _ => false,
     }
 }
 
-/// Returns whether a text calls a function or a program, calculates, or names a cell.
+/// Returns whether the text calls a function or a program, does arithmetic, or refers to a cell.
 fn computes(text: &str) -> bool {
     let is_cell = |word: &str| {
         let row = word.trim_start_matches(|c: char| c.is_ascii_alphabetic());

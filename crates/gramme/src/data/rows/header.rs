@@ -1,6 +1,5 @@
-//! Finds the header of a table, and how the table is written. It tries the likely separators on each line. The header
-//! is the first line in which one of them yields the name of the key column. Users put titles above their tables, and
-//! save "CSV" with semicolons or tabs.
+//! Detects a table's header and dialect. Users put titles above their tables, and save "CSV" with semicolons or tabs. So this tries the
+//! likely separators on each line, and takes the first line in which one of them yields the name of the key column.
 
 use super::fields::{Dialect, Fault, Field};
 use super::lines::{Line, Lines};
@@ -8,23 +7,22 @@ use super::{Format, Options, formulas, not_utf8};
 use gramme_core::limits::HEADER_LINES_MAX;
 use std::io::BufRead;
 
-/// The header of a table, and how the table is written.
+/// A table's header and dialect.
 #[derive(Debug)]
 pub(super) struct Header {
     pub(super) dialect: Dialect,
-    /// The names of the columns. In CSV, spaces around a name do not belong to it, unless it is quoted.
+    /// The column names. In CSV, spaces around a name are trimmed unless it is quoted.
     pub(super) columns: Vec<String>,
-    /// The number of columns without a name at the end of the header.
+    /// The number of unnamed columns at the end of the header.
     pub(super) nameless: usize,
     pub(super) key_at: usize,
-    /// The line where the header begins, or 0 if the user gave it; `is_first` says whether there are no other rows above
-    /// it.
+    /// The line where the header starts, or 0 if it comes from `--columns`. `is_first` is true if there are no rows above it.
     pub(super) line: u64,
     pub(super) is_first: bool,
 }
 
 impl Header {
-    /// Returns the header that the user gives to a file without one.
+    /// Builds the header from `--columns`, for a file without one.
     pub(super) fn given(format: Format, options: &Options, key: Option<&str>) -> Result<Header, String> {
         let columns = options.columns.clone();
         let names = columns.join(", ");
@@ -49,7 +47,7 @@ impl Header {
         key: Option<&str>,
     ) -> Result<Option<Header>, String> {
         let mut dialects = dialects(format, options);
-        // The bytes that were read so far.
+        // The bytes read so far.
         let mut head = Vec::new();
         let mut skipped = 0;
         for _ in 0..HEADER_LINES_MAX {
@@ -71,8 +69,7 @@ impl Header {
                     Ok(Some((row, dialect))) => {
                         return Header::of(row, dialect, skipped, options.verbatim).map(Some);
                     }
-                    // The next line may close this quote. A less likely separator would find only a part of the
-                    // header.
+                    // The next line may close this quote. A less likely separator would find only part of the header.
                     Err(Fault::Open(_)) => break,
                     Ok(None) | Err(Fault::Wrong(_)) => {}
                 }
@@ -113,8 +110,8 @@ struct Row {
     is_first: bool,
 }
 
-/// Returns the last row of `head` if it is a header: every row above it has fewer filled fields, as titles have, while
-/// rows of data have as many.
+/// Returns the last row of `head` if it is a header: every row above it must have fewer non-empty fields. Titles do, while data rows have
+/// as many.
 fn header(head: &[u8], dialect: Dialect, key: &str) -> Result<Option<(Row, Dialect)>, Fault> {
     let mut rows = rows(head, dialect)?;
     let Some((line, mut fields)) = rows.pop() else { return Ok(None) };
@@ -131,7 +128,7 @@ fn header(head: &[u8], dialect: Dialect, key: &str) -> Result<Option<(Row, Diale
     Ok(below_titles.then_some((Row { fields, key_at, line, is_first }, dialect)))
 }
 
-/// Splits some lines into rows, each with the number of its line.
+/// Splits lines into rows, each with its line number.
 fn rows(head: &[u8], dialect: Dialect) -> Result<Vec<(u64, Vec<Field>)>, Fault> {
     let mut lines = Lines::new(head);
     let mut rows = Vec::new();
@@ -142,8 +139,8 @@ fn rows(head: &[u8], dialect: Dialect) -> Result<Vec<(u64, Vec<Field>)>, Fault> 
     Ok(rows)
 }
 
-/// Returns the position of the key column: the column with exactly this name, or the only one that differs just in
-/// case or in spaces around it.
+/// Returns the index of the key column: the one with exactly this name, or else the only one that differs just in case or surrounding
+/// spaces.
 fn position(fields: &[Field], key: &str) -> Option<usize> {
     let exactly = |name: &str| fields.iter().position(|field| field.text == name.as_bytes());
     if let Some(at) = formulas::escaped(key).and_then(|name| exactly(&name)).or_else(|| exactly(key)) {
@@ -162,7 +159,7 @@ fn name(field: Field, dialect: Dialect) -> Option<String> {
     Some(if field.quoted || !dialect.quotes { text } else { text.trim().to_string() })
 }
 
-/// Returns the ways in which a table of this format may be written, the most likely one first.
+/// Returns the possible dialects of this format, most likely first.
 fn dialects(format: Format, options: &Options) -> Vec<Dialect> {
     let dialect =
         |separator, quotes| Dialect { separator, quotes, spaced: false, backslashes: options.backslashes };
@@ -179,8 +176,8 @@ fn dialects(format: Format, options: &Options) -> Vec<Dialect> {
     }
 }
 
-/// Whether this line is Excel's way to name the separator, `sep=;`. If so, only that separator is tried. Programs that
-/// do not know such lines treat them as rows, and append separators.
+/// Returns whether this is Excel's separator line, such as `sep=;`. If so, only that separator is tried. Programs that do not know such
+/// lines treat them as rows, and append separators.
 fn declared(line: &Line, key: Option<&str>, dialects: &mut Vec<Dialect>) -> bool {
     let (separator, rest) = match &*line.text {
         [b's', b'e', b'p', b'=', separator, rest @ ..] => (*separator, rest),
@@ -224,5 +221,5 @@ fn missing(head: &[u8], dialects: &[Dialect], key: Option<&str>) -> String {
     }
 }
 
-/// The most column names that the error lists.
+/// The maximum number of column names that the error lists.
 const NAMES_MAX: usize = 20;

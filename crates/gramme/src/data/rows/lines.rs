@@ -1,4 +1,4 @@
-//! Splits a file into lines, which end with LF, CR LF or CR; one file may have all of these.
+//! Splits a file into lines that end in LF, CRLF or CR, in any mix.
 
 use super::unreadable;
 use gramme_core::limits::ROW_BYTES_MAX;
@@ -8,14 +8,14 @@ pub(super) struct Lines<R> {
     pub(super) input: R,
     /// The number of the line that was read last; the first is 1.
     pub(super) number: u64,
-    /// The length of the longest accepted line, in bytes.
+    /// The maximum line length, in bytes.
     longest: usize,
 }
 
 #[derive(Default)]
 pub(super) struct Line {
     pub(super) text: Vec<u8>,
-    /// The characters that end the line; empty if the file ends there.
+    /// The line terminator; empty at the end of the file.
     pub(super) end: &'static str,
 }
 
@@ -24,7 +24,7 @@ impl<R: BufRead> Lines<R> {
         Lines { input, number: 0, longest: ROW_BYTES_MAX }
     }
 
-    /// Sets the length of the longest accepted line, in bytes.
+    /// Sets the maximum line length, in bytes.
     pub(super) fn allow(&mut self, longest: usize) {
         self.longest = longest;
     }
@@ -64,7 +64,8 @@ impl<R: BufRead> Lines<R> {
 }
 
 impl Line {
-    /// Removes byte-order marks. They stand at the beginning of a file, and in the middle if files were joined.
+    /// Removes leading byte-order marks, and returns whether there were any. They occur at the start of a file, and in the middle if files
+    /// were concatenated.
     pub(super) fn unmark(&mut self) -> bool {
         let before = self.text.len();
         while self.text.starts_with(BYTE_ORDER_MARK.as_bytes()) {

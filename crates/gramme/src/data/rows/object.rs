@@ -3,7 +3,7 @@
 use indexmap::IndexMap;
 use serde_json::value::RawValue;
 
-/// The columns in the order of the object. If two have one name, the later one counts, as usual in JSON.
+/// The columns, in the object's order. For a duplicate name the last value wins, as is usual in JSON.
 pub(super) type Object<'t> = IndexMap<String, &'t RawValue>;
 
 /// Returns the columns of a row that is on one line.
@@ -18,7 +18,7 @@ pub(super) fn object(text: &str) -> Result<Object<'_>, String> {
     })
 }
 
-/// Returns the key of a row: a text, or a number as it is written.
+/// Returns a row's key: a string, or a number exactly as written.
 pub(super) fn key(row: &Object<'_>, column: &str) -> Result<String, String> {
     let Some(value) = field(row, column).map(unwrapped) else {
         let hint = member_with_rows(row, column, NESTING_MAX)
@@ -48,7 +48,7 @@ fn member_with_rows(wrapper: &Object<'_>, column: &str, depth: usize) -> Option<
     best.or_else(|| wrapper.iter().find_map(nested))
 }
 
-/// Returns the field with this name, or the one to which the name leads through objects, as `user.id` does.
+/// Returns the field with this name, or follows a dotted path such as `user.id` through nested objects.
 fn field<'t>(row: &Object<'t>, name: &str) -> Option<&'t RawValue> {
     let within = |dot: usize| {
         let inner: Object<'t> = serde_json::from_str(row.get(&name[..dot])?.get()).ok()?;
@@ -57,7 +57,7 @@ fn field<'t>(row: &Object<'t>, name: &str) -> Option<&'t RawValue> {
     row.get(name).copied().or_else(|| name.match_indices('.').find_map(|(dot, _)| within(dot)))
 }
 
-/// Returns the value within an object that only names its type, as MongoDB writes `{"$oid":"5f2c..."}`.
+/// Unwraps a value from an object that only gives its type, such as MongoDB's `{"$oid":"5f2c..."}`.
 fn unwrapped(value: &RawValue) -> &RawValue {
     let mut wrapper: Object<'_> = serde_json::from_str(value.get()).unwrap_or_default();
     match wrapper.pop() {
@@ -70,7 +70,7 @@ pub(super) fn text(value: &RawValue) -> Result<String, String> {
     serde_json::from_str(value.get()).map_err(|error| format!("it is not JSON: {error}"))
 }
 
-/// Refuses an empty key.
+/// Rejects an empty key.
 pub(super) fn usable(key: String) -> Result<String, String> {
     if key.is_empty() { Err("its key is empty".to_string()) } else { Ok(key) }
 }
@@ -90,5 +90,5 @@ pub(super) fn on_one_line(text: &str) -> String {
     text.chars().filter(keep).collect()
 }
 
-/// How many objects deep a message looks for the rows of a file.
+/// How many levels of objects are searched for the array of rows that an error suggests.
 const NESTING_MAX: usize = 3;

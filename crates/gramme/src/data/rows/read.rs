@@ -1,5 +1,5 @@
-//! Reads rows from a file. A bad row is reported with its line and skipped. Only a bad header, a broken file, or
-//! quotes that can be read in two ways end the reading.
+//! Reads rows from a file. An invalid row is reported with its line number and skipped. Only an invalid header, a corrupt file or ambiguous
+//! quoting is fatal.
 
 use super::decode::Text;
 use super::fields::Field;
@@ -18,7 +18,7 @@ pub(crate) struct Reader<R> {
     lines: Lines<Text<R>>,
     key: String,
     rows: Rows,
-    /// The reader for JSON values that are not one on each line.
+    /// The reader for JSON values that are not one per line.
     values: Option<Values>,
     /// A line that was read ahead, to see whether the first object is an entry.
     held: Option<Line>,
@@ -106,12 +106,12 @@ impl<R: BufRead> Reader<R> {
         matches!(self.rows, Rows::Entries)
     }
 
-    /// Returns remarks about lines that may have been meant in another way.
+    /// Returns warnings about lines that may not have been read as intended.
     pub(crate) fn remarks(&self) -> Vec<String> {
         self.remarks.told()
     }
 
-    /// Returns the next row, or `None` at the end. The outer error ends the file.
+    /// Returns the next row, or `None` at the end. The outer error is fatal.
     pub(crate) fn next(&mut self) -> Result<Option<Result<Row, BadRow>>, String> {
         if let Some(values) = &mut self.values {
             let Some((line, value)) = values.next(&mut self.lines.input)? else { return Ok(None) };
@@ -212,7 +212,7 @@ impl Header {
         }
     }
 
-    /// Notes fields that can be read, but may have been meant in another way.
+    /// Notes fields that parse, but may not be read as intended.
     fn look_at(&self, fields: &[Field], line: u64, remarks: &mut Remarks) {
         let dialect = self.dialect;
         let key = fields.get(self.key_at).filter(|field| !field.quoted);
@@ -238,8 +238,8 @@ impl Header {
     }
 }
 
-/// Whether a spreadsheet may have written this field of a TSV file, and meant it without the quotes. Spreadsheets put
-/// quotes around a field that has a comma, a quote or an end of line.
+/// Returns whether the quotes around this TSV field look like a spreadsheet's rather than part of the value. Spreadsheets quote a field
+/// that contains a comma, a quote or a line break.
 fn is_spreadsheets(text: &[u8]) -> bool {
     let Some(rest) = text.strip_prefix(b"\"") else { return false };
     match rest.strip_suffix(b"\"") {
@@ -258,7 +258,7 @@ fn row(line: u64, found: Found) -> Result<Row, BadRow> {
     found.map(|(key, values)| Row { line, key, values }).map_err(|why| BadRow { line, why })
 }
 
-/// Returns a JSON object with the key that it contains.
+/// Parses a JSON object, and extracts its key.
 fn keyed(text: &str, column: &str) -> Found {
     let key = object::key(&object::object(text)?, column)?;
     Ok((key.into_bytes(), vec![as_json(object::on_one_line(text.trim()))]))

@@ -1,5 +1,4 @@
-//! Remarks about lines that were read as the format says, but may have been meant in another way. They are printed at
-//! the end, one for each kind.
+//! Warnings about lines that are valid in their format, but may not have been read as intended. They are printed at the end, one per kind.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +12,16 @@ pub(super) enum Oddity {
     QuotesKept,
     /// A row has only dashes.
     RuleKept,
-    /// A field has `\N`, which some databases write for no value.
+    /// A field is `\N`, which some databases write for NULL.
     NullKept,
     /// The names of columns in a TSV file have spaces around them.
     SpacesInNames,
     SpacesInKey,
-    /// A formula has lost the apostrophe before it.
+    /// The apostrophe before a formula was removed.
     Formula,
     /// A quoted field continues over lines that look like rows.
     RowsInField,
-    /// An entry has JSON text and no type, as earlier releases have exported collections.
+    /// An entry has JSON text and no type, which is how earlier releases exported collections.
     UntypedJson,
 }
 

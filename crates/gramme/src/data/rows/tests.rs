@@ -1,4 +1,4 @@
-//! Tests of what is read from files.
+//! Tests of reading and writing rows.
 
 mod damaged;
 mod people;
@@ -18,7 +18,7 @@ pub(super) fn open<'t>(
     Reader::new(text, format, &options, Some(key))
 }
 
-/// Returns the rows and the remarks, or why the file is refused.
+/// Returns the rows and the remarks, or why the file is rejected.
 pub(super) fn whole(
     format: Format,
     text: impl AsRef<[u8]>,

@@ -1,4 +1,4 @@
-//! Damaged files: each format refuses them with a sentence, or reads rows from them.
+//! Fuzzes the formats with corrupted files: each must return rows or an error message.
 
 use super::*;
 use gramme_damage::Samples;

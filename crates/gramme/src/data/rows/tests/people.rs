@@ -1,5 +1,4 @@
-//! Files as people, spreadsheets and other systems save them. Each is read as it was meant, or refused with the
-//! reason.
+//! Files as people, spreadsheets and other systems really save them. Each is either read as intended, or rejected with a reason.
 
 use super::*;
 
