@@ -1,4 +1,4 @@
-//! What browsers, caches and proxies between a node and its clients make of requests and answers.
+//! Tests how the HTTP door works with browsers, caches and proxies.
 
 use crate::cluster::{Cluster, ONE, Shape};
 
@@ -95,7 +95,7 @@ fn a_reader_names_what_it_has_as_rfc_9110_has_it() {
     assert_eq!(read(&[("if-none-match", &tag), ("if-match", other)]), 412, "If-Match is asked first");
     assert_eq!(read(&[("if-none-match", &tag), ("if-match", &tag)]), 304);
 
-    // Conditions count only where there would be a value.
+    // Preconditions are evaluated only if the response would otherwise carry a value.
     let any = [("if-none-match", "*"), ("if-match", other)];
     cluster.ask(0, "GET", "/v1/kv/b/none", &any, b"").is(404);
     cluster.put(0, "/v1/kv/b/k", b"pears").is(204);
@@ -168,7 +168,7 @@ fn keys_that_clients_would_take_out_of_a_path_stand_in_the_query() {
         cluster.ask(0, "DELETE", written, &[], b"").is(204);
         cluster.get(0, read).is(404);
     }
-    // What is left of `..` and `../b` once a client has been at the path.
+    // What remains of `..` and `../b` after a client has normalized the path.
     for path in ["/v1/kv/b/", "/v1/kv/b"] {
         let why = cluster.put(0, path, b"x").problem(400);
         assert!(why.ends_with("so write keys with them as ?key=.."), "{why}");

@@ -1,4 +1,4 @@
-//! The Grafana board and the alert rules ask only for metrics that a node gives.
+//! Checks that the Grafana dashboard and the alert rules use only metrics that a node exports.
 
 use crate::cluster::{Cluster, ONE, Shape, until};
 use rcgen::generate_simple_self_signed;
@@ -8,14 +8,14 @@ use std::path::Path;
 const BOARD: &str = include_str!("../../../../deploy/grafana/gramme.json");
 const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
 
-/// The words of a text that are names of metrics.
+/// Returns the metric names in a text.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
         .filter(|word| word.starts_with("gramme_") || word.starts_with("process_"))
         .collect()
 }
 
-/// A certificate that is its own authority is enough for a node without peers.
+/// A self-signed certificate is enough for a node without peers.
 fn write_certificate(directory: &Path) {
     let own = generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(directory.join("node.pem"), own.cert.pem()).unwrap();
@@ -34,7 +34,7 @@ fn every_metric_of_the_board_and_the_alerts_exists() {
     let asked: BTreeSet<&str> = metrics_in(BOARD).union(&metrics_in(ALERTS)).copied().collect();
     assert!(asked.contains("gramme_requests_total") && asked.contains("process_cpu_seconds_total"));
     let mut missing = Vec::new();
-    // The gauges of the node as a whole come within a second.
+    // The node-wide gauges appear within a second.
     let found = until(|| {
         let given = cluster.get(0, "/metrics").is(200).text();
         let given: BTreeSet<&str> = given

@@ -1,4 +1,4 @@
-//! Buckets: which there are, their limits, and their removal.
+//! Tests of listing buckets, their limits, and their removal.
 
 use crate::cluster::{Cluster, ONE, THREE, until};
 use crate::wire::Redis;
@@ -10,7 +10,7 @@ fn buckets_are_listed_at_every_door_and_removed_with_all_they_have() {
     let names = |node: usize| {
         let over_http = || cluster.get(node, "/v1/kv").is(200).json()["buckets"].clone();
         let (mut names, mut redis) = (Value::Null, String::new());
-        // Settings reach the node at any moment, also between two questions.
+        // New settings can reach the node at any time, including between the two requests.
         until(|| {
             names = over_http();
             redis = Redis::connect(cluster.resp(node)).ask("GRAMME.BUCKETS");

@@ -1,4 +1,4 @@
-//! CLIENT UNBLOCK, CLIENT REPLY, and CONFIG SET of Redis's encodings.
+//! Tests of CLIENT UNBLOCK, CLIENT REPLY, and CONFIG SET for Redis's encoding parameters.
 
 use crate::cluster::{Cluster, ONE, until};
 use crate::resp::transcript;

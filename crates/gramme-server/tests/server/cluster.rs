@@ -1,4 +1,4 @@
-//! A cluster of servers in this process.
+//! The test fixture: a cluster of in-process servers.
 
 use crate::wire::{Answer, http, try_http};
 use gramme_core::gossip::level::LEVEL;
@@ -12,7 +12,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// See the module.
 pub(crate) struct Cluster {
     pub directory: TempDir,
     pub nodes: Vec<Node>,
@@ -24,7 +23,7 @@ pub(crate) struct Node {
     server: Option<Server>,
 }
 
-/// How a cluster differs from the plainest one.
+/// The configuration of a test cluster.
 #[derive(Clone)]
 pub(crate) struct Shape {
     pub nodes: usize,
@@ -32,7 +31,7 @@ pub(crate) struct Shape {
     pub partitions: usize,
     pub engine: &'static str,
     pub shards: &'static [usize],
-    /// Further settings of every node.
+    /// Extra settings for every node.
     pub flags: Vec<(&'static str, String)>,
 }
 
@@ -42,7 +41,7 @@ pub(crate) const THREE: Shape =
     Shape { nodes: 3, n: 3, partitions: 16, engine: "memory", shards: &[2], flags: Vec::new() };
 
 impl Cluster {
-    /// Starts all nodes, and waits until they have met and use the newest formats. Before that, requests may fail.
+    /// Starts all nodes, and waits until they are connected and use the newest formats. Requests may fail before that.
     pub(crate) fn start(shape: &Shape) -> Cluster {
         let cluster = Cluster::prepare(shape, |_| ()).run();
         let token = shape.flags.iter().find(|(key, _)| *key == "security.token");
@@ -58,7 +57,7 @@ impl Cluster {
         cluster
     }
 
-    /// Everything but the servers: `first` may add files to the directory.
+    /// Sets up everything without starting the servers. `setup` may add files to the directory.
     pub(crate) fn prepare(shape: &Shape, first: impl FnOnce(&std::path::Path)) -> Prepared {
         let directory = tempfile::tempdir().unwrap();
         first(directory.path());
@@ -120,8 +119,8 @@ impl Cluster {
         body: &[u8],
     ) -> Answer {
         let mut answer = http(self.http(node), method, path, headers, body);
-        // On a machine with too much to do a server's loop may stand still for so long that it takes itself for
-        // frozen, and refuses writes for a moment. That is no fault of the code under test.
+        // On an overloaded machine, a server's event loop can stall until it considers itself frozen and briefly refuses writes. That is
+        // not a fault of the code under test, so retry.
         for _ in 0..FROZEN_TIMES_MAX {
             if answer.status != 503 || !answer.text().contains("was frozen") {
                 break;
@@ -140,7 +139,7 @@ impl Cluster {
         self.ask(node, "PUT", path, &[], body)
     }
 
-    /// A further node of these settings beside the first one's: it has the cluster file, and is no member.
+    /// Prepares a non-member that has the cluster file, with settings based on those of the first node.
     pub(crate) fn stranger(&self, id: u64, seeds: &[usize]) -> (Settings, Sockets) {
         let mut settings = self.nodes[0].settings.clone();
         settings.node_id = NodeId(id);
@@ -157,7 +156,7 @@ impl Cluster {
         (settings, sockets)
     }
 
-    /// Starts it; it is the last of the nodes from now on.
+    /// Starts a node, appends it to `nodes`, and returns its index.
     pub(crate) fn add(&mut self, (settings, sockets): (Settings, Sockets)) -> usize {
         let addresses = sockets.addresses();
         let server = Some(Server::start(settings.clone(), sockets).unwrap());
@@ -165,19 +164,19 @@ impl Cluster {
         self.nodes.len() - 1
     }
 
-    /// A node that runs.
+    /// Returns the server of a running node.
     pub(crate) fn server(&self, node: usize) -> &Server {
         self.nodes[node].server.as_ref().unwrap()
     }
 
-    /// Ends a node without a word, as far as that can be done within a process.
+    /// Stops a node without notifying its peers: as close to a crash as is possible in-process.
     pub(crate) fn stop(&mut self, node: usize) {
         if let Some(server) = self.nodes[node].server.take() {
             server.stop();
         }
     }
 
-    /// Starts a node again where it was.
+    /// Restarts a node with the same addresses and data.
     pub(crate) fn restart(&mut self, node: usize) {
         self.try_restart(node).unwrap();
     }
@@ -193,7 +192,7 @@ impl Cluster {
         self.nodes[node].settings.data_dir.clone()
     }
 
-    /// Waits until these nodes see each other, and know what their silence proves.
+    /// Waits until these nodes are connected to each other. If they are all the members, also waits until reads trust their "not found".
     pub(crate) fn wait_met(&self, nodes: &[usize]) {
         for &node in nodes {
             self.wait(node, |status| {
@@ -205,7 +204,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node's status is as wanted.
+    /// Waits until a node's status satisfies `wanted`.
     pub(crate) fn wait(&self, node: usize, wanted: impl FnMut(&serde_json::Value) -> bool) {
         self.wait_with(node, &[], wanted);
     }
@@ -223,7 +222,7 @@ impl Cluster {
             }
             last.is_object() && wanted(&last)
         })
-        .unwrap_or_else(|()| panic!("node {node} never came there: {last:#}"));
+        .unwrap_or_else(|()| panic!("node {node} never reached the expected status: {last:#}"));
     }
 }
 
@@ -244,8 +243,7 @@ impl Prepared {
     }
 }
 
-/// Listens at addresses that a node had before. Meanwhile a client of another test may have got one of the ports: then
-/// this waits until that client is done.
+/// Rebinds a node's previous addresses. If a client of another test has taken one of the ports in the meantime, waits until it is free.
 pub(crate) fn bind_again(settings: &Settings) -> Result<Sockets, RunError> {
     let is_taken = |bound: &Result<Sockets, RunError>| matches!(bound, Err(RunError::Listen { cause, .. }) if cause.kind() == ErrorKind::AddrInUse);
     let mut bound = Sockets::bind(settings);
@@ -258,19 +256,18 @@ pub(crate) fn bind_again(settings: &Settings) -> Result<Sockets, RunError> {
     bound
 }
 
-/// Looks again and again, for a time that no sound machine needs.
+/// Polls until `condition` holds. The timeout is far longer than a healthy machine needs.
 pub(crate) fn until(mut holds: impl FnMut() -> bool) -> Result<(), ()> {
     let start = Instant::now();
     while !holds() {
         if start.elapsed() > Duration::from_secs(300) {
             return Err(());
         }
-        // Looking without a pause would take the processor from the servers.
+        // Busy polling would take CPU time from the servers.
         std::thread::sleep(LOOK);
     }
     Ok(())
 }
 
-/// Between two looks.
 const LOOK: Duration = Duration::from_millis(5);
 const FROZEN_TIMES_MAX: usize = 1000;

@@ -1,4 +1,4 @@
-//! The databases of the Redis door: SELECT, FLUSHDB, and keys that go from one name to another.
+//! Tests of Redis databases (SELECT, FLUSHDB), and of renaming and copying keys.
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;

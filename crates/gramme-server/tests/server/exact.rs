@@ -1,4 +1,4 @@
-//! Values in the exact form over HTTP, and what the plain JSON view of a collection says of bytes that it cannot hold.
+//! Tests of the exact value format over HTTP, and of how a collection's JSON view shows bytes that are not UTF-8.
 
 use crate::cluster::{Cluster, ONE};
 use crate::wire::Redis;

@@ -1,4 +1,4 @@
-//! The statements of docs/guarantees.md, with several clients at different nodes.
+//! Tests each statement of docs/guarantees.md, with several clients at different nodes.
 
 mod collections;
 mod counters;
@@ -43,8 +43,8 @@ fn send(client: &mut Redis, commands: &str) {
     client.send(format!("{}\r\n", commands.replace('\n', " ").replace("; ", "\r\n")).as_bytes());
 }
 
-/// Returns the reply to the last of the commands that were sent. A single command is sent again while it is refused
-/// without effect, which an overloaded machine can cause.
+/// Returns the reply to the last command sent. Retries a single command while it is refused with TRYAGAIN, which an overloaded machine can
+/// cause.
 fn receive(client: &mut Redis, commands: &str) -> String {
     let mut reply = commands.split("; ").map(|_| client.hear()).fold(String::new(), |_, last| last);
     until(|| {
@@ -64,7 +64,7 @@ fn call(client: &mut Redis, commands: &str) -> String {
     receive(client, commands)
 }
 
-/// Lets the first clients send their commands at the same time. Returns the last reply of each.
+/// Sends commands from the first `N` clients concurrently. Returns each client's last reply.
 fn race<const N: usize>(clients: &mut [Redis], commands: [impl AsRef<str>; N]) -> [String; N] {
     for (client, commands) in clients.iter_mut().zip(&commands) {
         send(client, commands.as_ref());

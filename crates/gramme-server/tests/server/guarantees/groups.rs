@@ -11,7 +11,7 @@ fn read(consumer: &str, options: &str) -> String {
     format!("XREADGROUP GROUP workers {consumer} {options} STREAMS jobs >")
 }
 
-/// Returns the reply of XREADGROUP with entries whose ids are these times.
+/// Returns the XREADGROUP reply for entries whose ids have these times.
 fn delivery(times: &[usize]) -> String {
     let entries: Vec<String> = times.iter().map(|ms| format!("[{ms}-0 [f v]]")).collect();
     format!("[[jobs [{}]]]", entries.join(" "))

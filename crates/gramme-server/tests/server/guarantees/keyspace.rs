@@ -1,10 +1,10 @@
-//! What belongs to no single Redis key: HTTP's siblings, and commands over all keys.
+//! Guarantees that are not about a single Redis key: HTTP's siblings, and commands over the whole keyspace.
 
 use super::{call, healthy_and_with_a_node_down, race, stop_and_wait};
 use crate::cluster::{Cluster, THREE};
 use crate::wire::Redis;
 
-/// Returns all keys that a whole SCAN finds, in order.
+/// Returns all keys that a full SCAN finds, sorted.
 pub(super) fn scan(client: &mut Redis) -> Vec<String> {
     let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
     loop {

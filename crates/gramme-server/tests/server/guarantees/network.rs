@@ -22,7 +22,7 @@ type Blocked = BTreeMap<(usize, usize), usize>;
 pub(super) struct Network {
     pub(super) cluster: Cluster,
     blocked: watch::Sender<Blocked>,
-    /// The proxies end when this is dropped.
+    /// The proxies stop when this is dropped.
     _running: oneshot::Sender<()>,
 }
 
@@ -67,7 +67,7 @@ impl Network {
         }
     }
 
-    /// Lets nothing reach these nodes from the others. What they send arrives until a message has more than `bytes_max`.
+    /// Blocks all traffic to these nodes from the others. Their outgoing traffic passes until a message exceeds `bytes_max`.
     pub(super) fn block(&self, side: &[usize], bytes_max: usize) {
         self.blocked.send_modify(|blocked| {
             for inside in side {

@@ -15,7 +15,7 @@ impl Subscriber {
         Subscriber(redis)
     }
 
-    /// Returns the key and the event. A key outside database 0 has the number in front.
+    /// Returns the next key and event. A key outside database 0 is prefixed with its database number.
     fn next(&mut self) -> (String, String) {
         let message = self.0.hear();
         let rest =
@@ -25,7 +25,7 @@ impl Subscriber {
         (if database == "0" { key.into() } else { format!("{database}/{key}") }, event.into())
     }
 
-    /// Reads as many events as are expected, which are given as `key: event event; key: event` in order of key.
+    /// Reads and checks the expected events, given as `key: event event; key: event` and sorted by key.
     #[track_caller]
     fn expect(&mut self, expected: &str) {
         let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -38,7 +38,7 @@ impl Subscriber {
         assert_eq!(found.join("; "), expected);
     }
 
-    /// Checks that no further event comes before that of a key which expires a few timer ticks from now.
+    /// Checks that no more events are pending, by waiting for a sentinel key that expires a few timer ticks from now.
     #[track_caller]
     fn expect_no_more(&mut self, client: &mut Redis) {
         call(client, "SET last 1 PX 400");
@@ -60,7 +60,7 @@ fn start(shape: &Shape, flags: &str) -> (Cluster, [Redis; 3]) {
     (cluster, clients)
 }
 
-/// Returns `key: events` for 20 keys with this prefix, which have their primaries at all nodes.
+/// Returns `key: events` for 20 keys with this prefix, whose primaries are spread over all nodes.
 fn for_many(prefix: &str, events: &str) -> String {
     (10..30).map(|number| format!("{prefix}{number}: {events}")).collect::<Vec<_>>().join("; ")
 }
@@ -142,7 +142,7 @@ fn expired_comes_once_for_keys_that_nobody_touches_and_not_for_extended_ones() {
     call_for_many(&mut clients, "MULTI; HSET b# f 1; PEXPIRE b# 100; INCR c#; PEXPIRE c# 100; EXEC");
     subscriber.expect(&["a", "b", "c"].map(|prefix| for_many(prefix, "expired")).join("; "));
 
-    // The entries of the tombstones are still in the list on disk, and these keys get no others.
+    // The tombstones' entries are still in the expiry list on disk, and these keys get no new ones.
     call_for_many(&mut clients, "SET a# 1 PX 2000");
     let extended: Vec<usize> = (10..30)
         .filter(|number| call(&mut clients[0], &format!("PEXPIRE a{number} 100000")) == ":1")
@@ -175,7 +175,7 @@ fn expired_comes_with_a_node_down_and_the_setting_survives_restarts() {
     call_for_many(&mut clients[1..], "PEXPIRE a# 200");
     subscriber.expect(&for_many("a", "expired"));
 
-    // The node comes back with the values that it had, and sends no event for them.
+    // The node restarts with its old values, and sends no events for them.
     call_for_many(&mut clients[1..], "SET b# 1 PX 2000");
     cluster.restart(0);
     subscriber.expect(&for_many("b", "expired"));

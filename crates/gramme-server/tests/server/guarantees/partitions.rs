@@ -8,12 +8,12 @@ use super::{call, eventually, race, send};
 use crate::cluster::until;
 use crate::wire::Redis;
 
-/// Returns a client at each half of the cluster.
+/// Returns one client for each half of the cluster.
 pub(super) fn clients(network: &Network) -> [Redis; 2] {
     [0, 2].map(|node| Redis::connect(network.cluster.resp(node)))
 }
 
-/// Waits until every replica has all that the other replicas have of these keys.
+/// Waits until all replicas of these keys have converged.
 pub(super) fn wait_replicated(network: &Network, keys: &[&str]) {
     for key in keys {
         until(|| {
@@ -165,7 +165,7 @@ fn a_node_without_a_quorum_reports_no_success() {
     }
 }
 
-/// The partition begins just after an SADD has reached the key's first home, so its node tries another one.
+/// The network partition begins just after an SADD has reached the key's first home, so the client's node retries at another.
 #[test]
 fn a_removed_member_does_not_come_back_from_a_retried_addition() {
     let network = Network::start();

@@ -1,4 +1,4 @@
-//! Scripts of clients at different nodes behave as if they ran one after the other.
+//! Scripts from clients at different nodes are serializable.
 
 use super::{RACES, call, eventually, healthy_and_with_a_node_down, race, receive, send, sorted};
 use crate::wire::Redis;
@@ -19,7 +19,7 @@ fn unlock(key: &str, holder: &str) -> String {
     if_holder("redis.call('DEL', KEYS[1])", key, holder)
 }
 
-/// Gives Ann a lease, and returns when it is about to end.
+/// Gives Ann a lease, and returns when it is about to expire.
 fn lease_that_is_ending(ann: &mut Redis, key: &str) {
     assert_eq!(call(ann, &format!("SET {key} ann PX 30")), "+OK");
     while call(ann, &format!("PTTL {key}"))[1..].parse::<i64>().unwrap() > 3 {}

@@ -1,4 +1,4 @@
-//! Bitmaps and HyperLogLogs. They count the few elements of these tests exactly.
+//! Guarantees for bitmaps and HyperLogLogs. With as few elements as in these tests, HyperLogLog counts are exact.
 
 use super::{clients, wait_replicated};
 use crate::guarantees::network::Network;
