@@ -1,4 +1,4 @@
-//! The HTTP door of a cluster of one.
+//! Tests of the HTTP door, mostly on a single node.
 
 use crate::cluster::{Cluster, ONE, Shape, THREE, until};
 
@@ -432,13 +432,13 @@ fn a_token_closes_every_path_but_those_of_health() {
     assert_eq!(cluster.ask(0, "GET", "/v1/kv/b/k", &bearer, b"").is(200).text(), "x");
 }
 
-/// The table of docs/http.md, row by row.
+/// Checks the table in docs/http.md, row by row.
 #[test]
 fn conditional_writes_do_what_the_table_says() {
     let cluster = Cluster::start(&ONE);
     let stale = "\"0000000000000001\"";
-    // What is there; then whether a write goes through: If-None-Match *, If-Match *, If-Match current and stale,
-    // If-None-Match current and stale.
+    // The key's state, and whether a write succeeds with: If-None-Match *, If-Match *, If-Match current and stale, If-None-Match current
+    // and stale.
     let table = [
         ("absent", [true, false, false, false, true, true]),
         ("tombstone", [true, false, true, false, false, true]),

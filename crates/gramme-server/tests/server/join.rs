@@ -1,4 +1,4 @@
-//! Nodes that are no members, and ask to become some.
+//! Tests of non-members that ask to join.
 
 use crate::cluster::{Cluster, Shape, THREE};
 use gramme_server::run::{RunError, Server, Sockets};
@@ -70,7 +70,7 @@ fn a_node_that_listens_everywhere_must_say_where_it_is() {
 fn a_member_finds_the_others_through_its_seeds_if_the_cluster_file_knows_them_no_more() {
     let mut cluster = Cluster::start(&THREE);
     cluster.stop(2);
-    // Where the cluster file says that the others are, nobody is any more.
+    // Makes the other members' addresses in the cluster file stale.
     let path = cluster.directory.path().join("moved.gramme");
     let mut file =
         gramme_server::cluster_file::ClusterFile::read(&cluster.nodes[2].settings.cluster_file).unwrap();
@@ -83,7 +83,7 @@ fn a_member_finds_the_others_through_its_seeds_if_the_cluster_file_knows_them_no
     let seed = cluster.nodes[0].settings.peer.clone();
     let settings = &mut cluster.nodes[2].settings;
     (settings.cluster_file, settings.seeds, settings.shards) = (path, vec![seed], 1);
-    // Nor do the others know where this one is.
+    // The others do not know this node's new address either.
     settings.peer = "127.0.0.1:0".to_owned();
     cluster.restart(2);
     cluster.wait(2, |status| status["members"][0]["connected"] == true);

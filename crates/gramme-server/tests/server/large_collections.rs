@@ -1,10 +1,10 @@
-//! Collections whose elements have rows of their own, through the doors and on real disks.
+//! Tests of large collections, which have one row per element, through the doors and on real disks.
 
 use crate::cluster::{Cluster, ONE, Shape};
 use crate::resp::transcript;
 use crate::wire::Redis;
 
-/// The name stood in the key of a row. One member of more than 64 KiB made the stores of all homes fail.
+/// Regression test: a member's name used to be part of its row's key, so a member over 64 KiB made the stores of all homes fail.
 #[test]
 fn a_member_may_be_as_large_as_a_value() {
     for engine in ["log", "fjall"] {

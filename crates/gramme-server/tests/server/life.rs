@@ -1,4 +1,4 @@
-//! Starts, stops, restarts and refusals, on disk.
+//! Tests of starting, stopping and restarting nodes with on-disk stores, and of refused starts.
 
 use crate::cluster::{Cluster, ONE, Shape, THREE};
 use gramme_server::run::{RunError, Server, Sockets};

@@ -1,4 +1,4 @@
-//! Lists at the Redis door: as in Redis, and with clients at several nodes.
+//! Tests of lists: compatibility with Redis, and clients at several nodes.
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
@@ -183,7 +183,7 @@ fn queues_change_in_transactions() {
     );
 }
 
-/// Three clients push through three nodes, and three others take what is there in different ways.
+/// Three clients push through three nodes, while three others pop in different ways.
 #[test]
 fn each_item_goes_to_one_client() {
     let cluster = Cluster::start(&THREE);
@@ -225,7 +225,7 @@ fn each_item_goes_to_one_client() {
     taken.iter().flatten().for_each(|item| *times.entry(item).or_insert(0) += 1);
     let wrong: Vec<_> = times.iter().filter(|(_, times)| **times != 1).collect();
     assert!(wrong.is_empty(), "{wrong:?}");
-    // On a machine that is too busy, a home may answer too late. Then a client is told that nobody knows what it has taken.
+    // On an overloaded machine, a home may reply too late. The client then gets `maybe_applied`, and the popped items are unknown.
     assert!(times.len() == 3 * each || unclear.into_inner() > 0, "{} items", times.len());
 }
 
@@ -237,14 +237,14 @@ fn all_at_once(redis: &mut Redis) -> String {
     redis.ask("EXEC")
 }
 
-/// Returns the items in an answer.
+/// Returns the items in a reply.
 fn items(answer: &str) -> Vec<String> {
     assert!(!answer.starts_with('-'), "{answer}");
     let words = answer.split(['[', ' ', ']']);
     words.filter(|word| word.contains(':') && !word.starts_with(':')).map(str::to_owned).collect()
 }
 
-/// Workers at three nodes move jobs to a list of those under way, as in Redis's recipe for reliable queues.
+/// Workers at three nodes move jobs to an in-progress list, as in Redis's reliable queue pattern.
 #[test]
 fn a_job_that_moves_is_in_one_list_or_both() {
     let cluster = Cluster::start(&THREE);

@@ -1,4 +1,4 @@
-//! Whole servers, in this process, on ports that the system chooses: what clients and peers see.
+//! Integration tests that run complete servers in this process, on ephemeral ports, and check what clients and peers see.
 #![allow(clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod alarm;

@@ -1,4 +1,4 @@
-//! Messages between clients, whichever nodes they use.
+//! Tests of pub/sub, with clients at any nodes.
 
 use crate::cluster::{Cluster, ONE, THREE, until};
 use crate::resp::transcript;
@@ -15,7 +15,7 @@ fn subscribers_at_all_nodes_hear_what_a_client_publishes() {
     transcript(third, &[("SUBSCRIBE news", "[subscribe news :1]"), ("PSUBSCRIBE n*", "[psubscribe n* :2]")]);
     transcript(of_slot, &[("SSUBSCRIBE news", "[ssubscribe news :1]")]);
 
-    // On a machine with too much to do a node may answer too late to be counted.
+    // On an overloaded machine, a node may reply too late to be counted.
     until(|| publisher.ask("PUBSUB NUMSUB news weather none") == "[news :2 weather :1 none :0]").unwrap();
     until(|| publisher.ask("PUBSUB CHANNELS") == "[news weather]").unwrap();
     until(|| publisher.ask("PUBSUB CHANNELS w*") == "[weather]").unwrap();
@@ -98,7 +98,7 @@ fn a_subscriber_that_stops_reading_is_disconnected_and_others_miss_nothing() {
         clients == ":1"
     })
     .unwrap();
-    // The system's own buffers take some of them.
+    // The kernel's socket buffers absorb some of the messages.
     assert!((32..100).contains(&published), "{published} MiB");
     let metrics = cluster.get(0, "/metrics").text();
     let counted = metrics.lines().filter(|line| line.contains("event=\"messages_unread\""));

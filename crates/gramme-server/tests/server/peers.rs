@@ -1,4 +1,4 @@
-//! Three servers that talk to each other.
+//! Tests of replication and peer connections between three servers.
 
 use crate::cluster::{Cluster, Shape, THREE, until};
 use crate::wire::Redis;
@@ -79,7 +79,7 @@ fn with_two_of_three_gone_a_request_says_what_became_of_it() {
     let alone = cluster.ask(0, "PUT", "/v1/kv/b/k", &[("gramme-consistency", "w=one")], b"y");
     assert_eq!(alone.status, 204, "one copy is within reach");
     let one = cluster.ask(0, "GET", "/v1/kv/b/k", &[("gramme-consistency", "r=one")], b"");
-    assert!(one.status == 200 || one.status == 409, "one answer is at hand");
+    assert!(one.status == 200 || one.status == 409, "one replica can reply");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_list_of_three_nodes_has_every_key_once() {
 fn a_node_of_another_cluster_stays_outside() {
     let cluster = Cluster::start(&THREE);
     let mut stranger = Cluster::prepare(&THREE, |_| ());
-    // The stranger's cluster file names the first cluster's nodes as its peers.
+    // The foreign node's cluster file lists the first cluster's nodes as its peers.
     let path = stranger.directory.path().join("cluster.gramme");
     let theirs =
         gramme_server::cluster_file::ClusterFile::read(&cluster.directory.path().join("cluster.gramme"))

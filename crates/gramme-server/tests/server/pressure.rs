@@ -1,4 +1,4 @@
-//! Redis clients that ask for much at once: each gets its answers, or one sentence and the end of its connection.
+//! Tests of Redis clients with heavy demands: each gets its replies, or an error and a closed connection.
 
 use crate::cluster::{Cluster, ONE, THREE, until};
 use crate::resp::transcript;
@@ -12,7 +12,7 @@ fn a_client_may_write_a_whole_pipeline_before_it_reads() {
     let cluster = Cluster::start(&ONE);
     let text = "x".repeat(1000);
     let (command, answer) = (format!("ECHO {text}\r\n"), format!("$1000\r\n{text}\r\n"));
-    // More than the node keeps of either, and more than fits into the sockets.
+    // More commands and replies than the node buffers, and more than fit in the sockets.
     let count = 30_000;
     let mut socket = TcpStream::connect(cluster.resp(0)).unwrap();
     socket.set_write_timeout(Some(Duration::from_secs(60))).unwrap();

@@ -1,4 +1,4 @@
-//! Clients that wait for items at the Redis door.
+//! Tests of blocking Redis commands.
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
@@ -22,7 +22,7 @@ fn a_client_waits_until_there_is_an_item() {
     .enumerate()
     {
         let mut worker = Redis::connect(cluster.resp(node % 3));
-        // Commands behind it wait, too.
+        // Commands later in the pipeline wait too.
         worker.send(format!("{waits}\r\nPING\r\n").as_bytes());
         let mut observer = Redis::connect(cluster.resp(node % 3));
         while !observer.ask("INFO clients").contains("blocked_clients:1") {}
@@ -53,7 +53,7 @@ fn waiting_has_an_end_and_transactions_do_not_wait() {
     );
 }
 
-/// The one that has waited longest gets the next item, and a client that has gone gets none.
+/// The longest-waiting client gets the next item, and a disconnected client gets none.
 #[test]
 fn each_item_goes_to_one_of_those_who_wait() {
     let cluster = Cluster::start(&ONE);
@@ -96,7 +96,7 @@ fn workers_get_the_jobs_of_busy_producers_once_and_in_order() {
     );
 }
 
-/// The answer does not fit into the buffers of the connection. So the node knows that the worker does not have it.
+/// The reply does not fit in the socket buffers, so the node knows that the worker has not received it.
 #[test]
 fn jobs_that_their_worker_has_not_read_come_back() {
     let cluster = Cluster::start(&THREE);
@@ -107,7 +107,7 @@ fn jobs_that_their_worker_has_not_read_come_back() {
         pushes.send(format!("*3\r\n$5\r\nRPUSH\r\n$4\r\njobs\r\n${}\r\n{job}\r\n", job.len()).as_bytes());
         pushes.hear();
     }
-    // On a busy machine so large a command can time out. The worker looks only at the first byte of the reply.
+    // On a busy machine, such a large command can time out. The worker peeks only at the first byte of the reply.
     let worker = loop {
         let socket = TcpStream::connect(cluster.resp(1)).unwrap();
         Redis::over(&socket).send(format!("BLMPOP 0 1 jobs LEFT COUNT {jobs}\r\n").as_bytes());
@@ -122,7 +122,7 @@ fn jobs_that_their_worker_has_not_read_come_back() {
     transcript(&mut pushes, &[("LLEN jobs", &format!(":{}", jobs - 1))]);
 }
 
-/// Three workers ask for a job and close their connections at once. Only the last one is gone before it has read the answer.
+/// Three workers pop a job and immediately close their connections. Only the last one is gone before it has read the reply.
 #[test]
 fn only_the_job_of_a_worker_that_is_gone_comes_back() {
     let cluster = Cluster::start(&THREE);

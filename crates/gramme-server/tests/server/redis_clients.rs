@@ -1,4 +1,4 @@
-//! Connections of Redis clients: who may speak, who is listed, and what the door tells of itself.
+//! Tests of Redis connections: who may send commands, the client list, and introspection commands.
 
 use crate::cluster::{Cluster, ONE, THREE, until};
 use crate::resp::transcript;
@@ -60,7 +60,7 @@ fn clients_are_listed_and_sent_away() {
     let id = line.split(['=', ' ']).nth(1).unwrap();
     assert_eq!(redis.ask(&format!("CLIENT LIST ID {id}")).lines().count(), 1);
     assert_eq!(redis.ask("CLIENT LIST TYPE pubsub"), "");
-    // The connection that waited for the node to start may still be on its way out.
+    // The connection that waited for the node to start may still be closing.
     until(|| redis.ask("CLIENT LIST").lines().count() == 2).unwrap();
     transcript(
         &mut redis,
@@ -76,7 +76,7 @@ fn clients_are_listed_and_sent_away() {
         ],
     );
     assert_eq!(other.hear(), "(closed)");
-    // It has been sent away, and may still be listed for a moment.
+    // The killed client may still be listed for a moment.
     until(|| redis.ask("CLIENT LIST").lines().count() == 1).unwrap();
     assert_eq!(redis.ask("CLIENT KILL SKIPME no"), ":1");
     assert_eq!(redis.hear(), "(closed)");

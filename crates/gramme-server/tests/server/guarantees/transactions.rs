@@ -31,7 +31,7 @@ fn a_key_that_two_clients_rename_gets_one_new_name() {
 
 #[test]
 fn other_clients_see_the_writes_of_a_pipeline_in_order() {
-    // They make the first write the slower one.
+    // The extra fields make the first write the slower one.
     let more_fields = (0..300).map(|field| format!("{field} 1")).collect::<Vec<_>>().join(" ");
     healthy_and_with_a_node_down(|[producer, worker, _]| {
         for n in 0..RACES / 2 {

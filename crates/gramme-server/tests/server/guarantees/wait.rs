@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF.
+//! Tests of WAIT and WAITAOF.
 
 use super::{call, send, stop_and_wait};
 use crate::cluster::{Cluster, ONE, Shape, THREE, until};
