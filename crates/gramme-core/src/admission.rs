@@ -1,10 +1,8 @@
-//! Decides how many bytes per second background work may cause, from how long clients' requests take (the paper, 6.5).
-//! This module only computes; its caller measures.
+//! Adjusts the budget for background work, in bytes per second, to client latency (the paper, 6.5). The caller does the measuring.
 //!
-//! Every few seconds the caller passes new figures, and [`Steering::step`] compares them with the figures of the same
-//! node at times with hardly any background work. If requests were too slow over the whole window, and also in its
-//! newest part, it halves the budget. If they were slow in neither, it adds a fixed step. So background work backs off
-//! at once and returns slowly.
+//! Every few seconds the caller passes new measurements, and [`BudgetController::step`] compares them with a baseline taken while there was
+//! almost no background work. If requests were too slow both over the whole window and in its newest part, it halves the budget. If they
+//! were slow in neither, it adds a fixed step. So background work backs off at once and recovers slowly.
 //!
 //! Invariant: the budget stays within [`BACKGROUND_BYTES_MIN`]`..=`[`BACKGROUND_BYTES_MAX`]. Repairs never
 //! stop: a busy cluster would otherwise never be repaired.
@@ -14,11 +12,11 @@ use crate::limits::{BACKGROUND_BYTES_MAX, BACKGROUND_BYTES_MIN, BACKGROUND_BYTES
 /// The caller's latest measurements. Times are in microseconds, and 0 if there was nothing to measure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// The 99th percentile of clients' request times over the whole window.
+    /// The p99 latency of client requests over the whole window.
     pub window_us: u64,
     /// The same over the newest part of the window alone.
     pub newest_us: u64,
-    /// The 99th percentile of the times that writes waited for a durable batch, over the whole window.
+    /// The p99 time that writes waited for a sync, over the whole window.
     pub sync_window_us: u64,
     /// The same over the newest part of the window alone.
     pub sync_newest_us: u64,
@@ -39,7 +37,7 @@ pub enum Steered {
     Grown,
 }
 
-/// The budget for background work, and the figures from which it is adjusted; see the module.
+/// The budget for background work, and the latency baselines used to adjust it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Steering {
     budget: u64,
@@ -47,8 +45,7 @@ pub struct Steering {
     sync: Quiet,
 }
 
-/// How long something usually takes with hardly any background work, in microseconds; `None` before the first such
-/// window.
+/// The usual latency with almost no background work, in microseconds; `None` before the first such window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Quiet(Option<u64>);
 
@@ -59,22 +56,22 @@ impl Default for Steering {
 }
 
 impl Steering {
-    /// Returns how many bytes per second background work may cause.
+    /// Returns the budget for background work, in bytes per second.
     pub fn budget(&self) -> u64 {
         self.budget
     }
 
-    /// Returns the 99th percentile of request times above which the budget is cut, in microseconds.
+    /// Returns the p99 request latency above which the budget is halved, in microseconds.
     pub fn limit_us(&self) -> u64 {
         self.foreground.limit_us()
     }
 
-    /// Returns the same limit for waits for a durable batch.
+    /// Returns the same limit for sync latency.
     pub fn sync_limit_us(&self) -> u64 {
         self.sync.limit_us()
     }
 
-    /// Adjusts the budget to the next figures.
+    /// Adjusts the budget to new measurements.
     pub fn step(&mut self, seen: &Figures) -> Steered {
         // At the smallest budget, background work hardly disturbs clients. If requests are slow even then, something
         // else slows them down, and background work must not stay at the smallest budget because of it.
@@ -100,8 +97,7 @@ impl Steering {
 }
 
 impl Quiet {
-    /// Adjusts the usual value to one that was measured with hardly any background work: at once if the new value is
-    /// lower, slowly if it is higher.
+    /// Moves the baseline towards a latency measured with almost no background work: at once if it is lower, slowly if it is higher.
     fn learn(&mut self, us: u64) {
         if us == 0 {
             return;
@@ -117,7 +113,7 @@ impl Quiet {
     }
 }
 
-/// The limit until the usual value is known: the paper's example.
+/// The limit until there is a baseline: the paper's example.
 const LIMIT_US_UNKNOWN: u64 = 50_000;
 /// The lowest limit. Clients do not notice shorter times, however fast the node usually is.
 const LIMIT_US_MIN: u64 = 5_000;

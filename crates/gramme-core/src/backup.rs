@@ -1,16 +1,15 @@
-//! The format of records in backup files, and in the messages by which a node gives out and takes back a backup. Byte
-//! table: `docs/format/backup.md`.
+//! The format of records in backup files, and in the messages that export and restore a backup. Byte table: `docs/format/backup.md`.
 //!
-//! A row is a key and its encoded record, followed by a checksum over both, so that an error can name the byte at
-//! which a damaged row begins. Rows do not depend on the ring: any cluster can take them back.
+//! A row is a key and its encoded record, followed by a checksum over both, so that an error can give the offset of a damaged row. Rows do
+//! not depend on the ring: any cluster can restore them.
 //!
-//! Invariant: [`Rows`] returns only rows that [`write_row`] wrote, whole and unaltered.
+//! Invariant: [`Rows`] returns only rows that [`write_row`] wrote, complete and unaltered.
 
 use crate::codec::{BadBytes, Reader, Writer, checksum32, seal, unseal};
 use crate::id::{ClusterId, Key, PartitionId};
 use bytes::Bytes;
 
-/// The beginning of the file of one partition.
+/// The header of one partition's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The cluster that the records come from.
@@ -24,7 +23,7 @@ pub struct Head {
 /// Bytes of an encoded [`Head`].
 pub const HEAD_BYTES: usize = 8 + 1 + 16 + 4 + 4 + 4;
 
-/// Why a row could not be read, and where in its bytes it begins.
+/// Why a row could not be read, and its offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadRow {
     /// The number of bytes before the row.
@@ -115,7 +114,7 @@ impl Iterator for Rows {
     }
 }
 
-/// Returns the checksum by which a backup's manifest recognises the bytes of a file.
+/// Returns the checksum that a backup's manifest stores for a file.
 pub fn file_checksum(bytes: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(bytes)
 }

@@ -1,4 +1,4 @@
-//! The settings of a bucket: how many answers to wait for, how to show siblings, how long values live.
+//! Bucket settings: quorums, conflict mode, TTL and limits.
 //!
 //! All nodes keep one map from bucket name to (settings, stamp, author). Of two entries the one with the larger (stamp,
 //! author) wins, so nodes can exchange them in any order. A node that lost its disk may give two entries the same
@@ -33,7 +33,7 @@ pub const BUCKETS_OF_DATABASES: [&str; DATABASES] = [
     "redis-db-14",
     "redis-db-15",
 ];
-/// How many nodes must answer.
+/// How many nodes must reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     One,
@@ -46,7 +46,7 @@ pub enum Level {
 }
 
 impl Level {
-    /// Returns the number of nodes in a cluster of `n` copies. A count of 0 or of more than `n` is an error.
+    /// Returns the number of nodes for a replication factor of `n`. A count of 0 or of more than `n` is an error.
     pub fn resolve(self, n: usize) -> Result<usize, LevelTooHigh> {
         match self {
             Level::One => Ok(1),
@@ -67,7 +67,7 @@ impl Level {
         }
     }
 
-    /// Returns the byte by which the level is stored and sent (`docs/format/bucket.md`).
+    /// Returns the level's encoding on disk and on the wire (`docs/format/bucket.md`).
     pub fn to_byte(self) -> u8 {
         match self {
             Level::One => 253,
@@ -100,12 +100,12 @@ impl fmt::Display for Level {
     }
 }
 
-/// The error for a level that asks for more answers than there are copies, or for none.
+/// The error for a level that requires no replies, or more than there are replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelTooHigh {
-    /// The number of answers asked for.
+    /// The number of replies requested.
     pub asked: usize,
-    /// Copies of each key.
+    /// The replication factor.
     pub n: usize,
 }
 
@@ -148,13 +148,13 @@ impl Mode {
 /// One bucket's settings. N is not among them: it is one number per cluster, part of the layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketSettings {
-    /// Answers that a read waits for.
+    /// Replies that a read waits for.
     pub r: Level,
     /// Durable copies that a write waits for.
     pub w: Level,
     /// Which siblings a reader sees.
     pub mode: Mode,
-    /// The lifetime of a value whose put names none, in milliseconds; 0 means for ever.
+    /// The TTL for puts that specify none, in milliseconds; 0 means no expiry.
     pub ttl_ms: u64,
     /// Whether coordinators refuse a put or delete without a context.
     pub require_context: bool,
@@ -167,8 +167,7 @@ pub struct BucketSettings {
 }
 
 impl BucketSettings {
-    /// Returns the settings of a bucket that nobody has set: mode `siblings`, except that the bucket `default` has
-    /// `lww`.
+    /// Returns the settings of an unconfigured bucket. The mode is `siblings`, except in the bucket `default`, where it is `lww`.
     pub fn default_of(bucket: &str) -> BucketSettings {
         BucketSettings {
             r: Level::Quorum,
@@ -228,7 +227,7 @@ impl Buckets {
             .map_or_else(|| BucketSettings::default_of(bucket), |fact| fact.settings.clone())
     }
 
-    /// Takes a fact if it wins over the known one, and returns whether it did.
+    /// Stores a fact if it wins over the current one, and returns whether it did.
     pub fn merge_one(&mut self, bucket: &str, fact: BucketFact) -> bool {
         match self.facts.get(bucket) {
             Some(mine) if rank(mine) >= rank(&fact) => false,
@@ -239,7 +238,7 @@ impl Buckets {
         }
     }
 
-    /// Takes all facts of `other` that win, and returns whether there were any.
+    /// Merges all facts of `other`, and returns whether any of them won.
     pub fn merge(&mut self, other: &Buckets) -> bool {
         other
             .facts

@@ -1,5 +1,5 @@
-//! How a cluster moves from one layout to the next while it serves (`docs/protocol.md#ring-changes`). Every
-//! node takes the same three steps. It stores each step, then tells the others:
+//! How a cluster moves from one layout to the next while it serves requests (`docs/protocol.md#ring-changes`). Every node takes the same
+//! three steps. It persists each step, then reports it to the others:
 //!
 //! ```text
 //! adopted   the node writes to the homes of the new layout too; its replicas refuse writes that use only older layouts
@@ -17,8 +17,7 @@
 //! time. There are three exceptions, to which nodes move at once: a layout that returns to an earlier version, declares
 //! a member lost, or begins a new lineage.
 //!
-//! This module does not know which nodes are up. It waits for a node that does not answer, unless a committed layout
-//! declares that node lost.
+//! This module does not know which nodes are up. It waits for an unresponsive node, unless a committed layout declares that node lost.
 
 use crate::codec::{BadBytes, Reader, Writer};
 use crate::gossip::{Entry, Name};
@@ -35,14 +34,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// How far one node has come with layout changes. Each of the four numbers only grows.
+/// One node's progress through ring changes. Each of the four numbers only grows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The latest layout that the node has adopted; see the module.
+    /// The latest layout that the node has adopted.
     pub adopted: Decree,
-    /// The latest layout whose data the node holds; see the module.
+    /// The latest layout whose data the node holds.
     pub filled: Decree,
-    /// The layout that the node reads by; see the module.
+    /// The layout that the node uses for reads.
     pub reads: Decree,
     /// The latest layout for which the node has handed over all data that the layout assigns to other nodes.
     pub emptied: Decree,
@@ -55,7 +54,7 @@ impl Progress {
         Progress { adopted: decree, filled: decree, reads: decree, emptied: Decree::default() }
     }
 
-    /// Returns the gossip entry that tells the other nodes of this progress.
+    /// Returns the gossip entry that reports this progress to the other nodes.
     pub fn entry(&self, node: NodeId, stamp: Stamp, boot: u64) -> (Name, Entry) {
         let mut w = Writer::new();
         for decree in [self.adopted, self.filled, self.reads, self.emptied] {
@@ -86,25 +85,23 @@ impl Progress {
     }
 }
 
-/// Why a layout has its number.
+/// How a layout was committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A majority of the members of the layout before it chose it.
+    /// A majority of the previous layout's members chose it.
     Chosen(Certificate),
-    /// A majority of the members was lost for good, and an administrator forced the layout, which begins a new
-    /// lineage.
+    /// A majority of the members was permanently lost, and an administrator forced the layout, which begins a new lineage.
     Forced {
         /// The node at which the administrator forced it.
         by: NodeId,
     },
 }
 
-/// A layout with its number, and why it has that number.
+/// A committed layout, with its number and how it was committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
     pub decree: Decree,
     pub layout: Layout,
-    /// Why the layout has this number.
     pub cause: Cause,
 }
 
@@ -196,11 +193,10 @@ impl Chain {
         Chain { first: decree, known, line, contradiction: None }
     }
 
-    /// Adds a link if it is sound, and returns whether it was new. Normally a node must know the parent of a layout to
-    /// accept it. There are two exceptions. A node that knows only the first layout may receive a much later one, when
-    /// no node remembers the layouts between. It trusts that layout, since its peers have proved that they belong to
-    /// the cluster. And a node accepts an older layout if a later one that it knows names it as its parent, by its
-    /// hash.
+    /// Adds a link if it is valid, and returns whether it was new. Normally a node must know a layout's parent to accept it. There are two
+    /// exceptions. A node that knows only the first layout may receive a much later one, when no node remembers the layouts in between. It
+    /// trusts that layout, since its peers have proved that they belong to the cluster. And a node accepts an older layout whose hash a
+    /// known layout lists as its parent.
     pub fn add(&mut self, link: &Link) -> Result<bool, BadLink> {
         if let Some(known) = self.known.get(&link.decree) {
             if known.hash() == link.layout.hash() {
@@ -260,7 +256,7 @@ impl Chain {
         self.line.iter().map(|decree| (*decree, &self.known[decree]))
     }
 
-    /// Returns the nodes that some layout of the history declares lost for good. No node waits for them.
+    /// Returns the nodes that some layout in the history declares permanently lost. No node waits for them.
     pub fn given_up(&self) -> BTreeSet<NodeId> {
         let lost = self.line().flat_map(|(_, layout)| layout.lost().iter().copied());
         // A layout that returns to an earlier version also undoes such declarations. So only nodes that the latest
@@ -287,7 +283,7 @@ impl Chain {
         self.line().rev().take_while(is_removed).last().map(|(decree, _)| decree)
     }
 
-    /// If a node is no member of the latest layout, returns the number of the last layout in which it was a member.
+    /// If a node is not a member of the latest layout, returns the number of the last layout in which it was.
     pub fn last_as_member(&self, node: NodeId) -> Option<Decree> {
         if self.head().1.member(node).is_some() {
             return None;
@@ -319,7 +315,7 @@ impl Chain {
     }
 }
 
-/// What one node should do next to move from layout to layout.
+/// One node's state in a ring change, and what it should do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stand {
     /// The layout to which the node moves, or the one that it has adopted if there is no other to move to.
@@ -341,12 +337,12 @@ pub enum Step {
     Fill,
     /// Read by the target, once `awaited` is empty.
     Read,
-    /// Wait until the nodes in `awaited` have come as far as this node, or do nothing if there are none.
+    /// Wait until the nodes in `awaited` have caught up with this node, or do nothing if there are none.
     Rest,
 }
 
-/// Decides what this node does next; see [`Stand`]. `mine` is this node's last report, and `said` has the last report
-/// of every other node. A node that has reported nothing counts as if it still used the first layout.
+/// Decides what this node does next. `mine` is this node's last report, and `reports` has the last report of every other node. A node that
+/// has reported nothing counts as still using the first layout.
 pub fn stand(chain: &Chain, me: NodeId, mine: Progress, said: &BTreeMap<NodeId, Progress>) -> Stand {
     let mut counted = stragglers(chain, me, mine, said);
     for decree in [mine.reads, mine.filled, mine.adopted] {
@@ -365,13 +361,13 @@ pub fn stand(chain: &Chain, me: NodeId, mine: Progress, said: &BTreeMap<NodeId, 
     } else if mine.filled != target {
         (Step::Fill, lacking(|progress, target| progress.adopted == target))
     } else if mine.reads != target {
-        // A node that reads by the target has filled it, and may have filled the next layout since. It does not wait for
-        // this node if this node is no member of the target.
+        // A node that reads by the target has filled it, and may have filled the next layout since. It does not wait for this node if this
+        // node is not a member of the target.
         (Step::Read, lacking(|progress, target| progress.filled == target || progress.reads == target))
     } else {
         (Step::Rest, reading)
     };
-    // Nobody waits for a lost node, so nobody writes to the homes by which it last read either.
+    // No node waits for a lost node, so none writes to the layout that it last read from either.
     let is_lost = lost_by(chain, target);
     let present = counted.iter().filter(|node| !is_lost(node));
     let read_by = present.filter_map(|node| said.get(node)).map(|progress| progress.reads);
@@ -385,8 +381,7 @@ fn add_members(chain: &Chain, decree: Decree, counted: &mut BTreeSet<NodeId>) {
     counted.extend(members.map(|member| member.id));
 }
 
-/// Returns the nodes of `counted` that have not come far enough, which `is_there` decides. Leaves out this node and
-/// nodes that are lost.
+/// Returns the nodes in `counted` for which `has_reached` is false, excluding this node and lost nodes.
 fn lacking(
     chain: &Chain,
     me: NodeId,
@@ -398,7 +393,7 @@ fn lacking(
     counted.iter().filter(|node| **node != me && !is_lost(node) && !is_there(node)).copied().collect()
 }
 
-/// Returns a function that says whether a node is lost for good, by this layout or by the history of the latest one.
+/// Returns a predicate for whether a node is declared lost, by `target` or by the history of the latest layout.
 fn lost_by(chain: &Chain, target: Decree) -> impl Fn(&NodeId) -> bool {
     let given_up = chain.given_up();
     move |node| {
@@ -427,9 +422,9 @@ fn stragglers(
     said.iter().filter(straggles).map(|(node, _)| *node).collect()
 }
 
-/// Returns the progress with which a node continues that is new or was away. If other nodes read by a layout that this
-/// node has not filled, it skips to that layout; otherwise returns `None`. The others have not waited for this node's
-/// report, so either they do not count it as a member, or it did report and has lost its memory of that.
+/// Returns the progress from which a new or returning node continues. If other nodes read by a layout that this node has not filled, it
+/// skips to that layout; otherwise returns `None`. The others have not waited for this node's report, so either they do not count it as a
+/// member, or it did report and has since lost that state.
 pub fn catch_up(chain: &Chain, mine: Progress, said: &BTreeMap<NodeId, Progress>) -> Option<Progress> {
     let reads = said.values().map(|progress| progress.reads);
     let top = reads.filter(|decree| chain.layout(*decree).is_some()).max()?;

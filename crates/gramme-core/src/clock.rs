@@ -1,4 +1,4 @@
-//! The clock of one record: which events of its key lie in its past.
+//! A record's clock: the events in the causal history of its key.
 //!
 //! For each incarnation the clock holds intervals `(lo, hi]`, each saying "every event of this incarnation *for this
 //! key* in (lo, hi] is in my past". A node counts events per partition and not per key, so most numbers in an interval
@@ -13,25 +13,25 @@
 use crate::id::{Dot, Incarnation};
 use alloc::vec::Vec;
 
-/// A run of events: the numbers `lo + 1 ..= hi` of `incarnation`.
+/// A range of events: the numbers `lo + 1 ..= hi` of `incarnation`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Interval {
     /// The incarnation whose events these are.
     pub incarnation: Incarnation,
-    /// The last number before the run.
+    /// The exclusive lower bound.
     pub lo: u64,
-    /// The last number of the run; greater than `lo`.
+    /// The inclusive upper bound; greater than `lo`.
     pub hi: u64,
 }
 
 impl From<Dot> for Interval {
-    /// The run of this one event. Events are numbered from 1, so a dot with number 0 makes an empty run.
+    /// The interval of one event. Events are numbered from 1, so a dot with number 0 gives an empty interval.
     fn from(dot: Dot) -> Interval {
         Interval { incarnation: dot.incarnation, lo: dot.n.saturating_sub(1), hi: dot.n }
     }
 }
 
-/// A set of events, as intervals; see the module.
+/// A set of events, stored as intervals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clock {
     intervals: Vec<Interval>,
@@ -62,7 +62,7 @@ impl Clock {
         self.intervals.is_empty()
     }
 
-    /// Whether the event lies in the clock's past.
+    /// Whether the event is in the clock's causal history.
     pub fn covers(&self, dot: Dot) -> bool {
         self.run_of(dot).is_some()
     }
@@ -95,7 +95,7 @@ impl Clock {
         self.intervals[..after].last().copied().filter(|i| i.incarnation == incarnation)
     }
 
-    /// Adds the events `lo + 1 ..= hi` of an incarnation; an empty run adds nothing.
+    /// Adds the events `lo + 1 ..= hi` of an incarnation; an empty range adds nothing.
     pub fn add(&mut self, incarnation: Incarnation, lo: u64, hi: u64) {
         if lo >= hi {
             return;
@@ -113,8 +113,8 @@ impl Clock {
         self.add(dot.incarnation, dot.n.saturating_sub(1), dot.n);
     }
 
-    /// Removes these events, which must ascend, and splits their runs if necessary. A home that refuses a sibling as
-    /// late also removes its dot from the clock that came with it (`docs/protocol.md#late-copies`).
+    /// Removes these events, which must be in ascending order, and splits their intervals if necessary. A home that refuses a sibling as
+    /// late also removes its dot from the accompanying clock (`docs/protocol.md#late-copies`).
     pub fn subtract(&mut self, dots: &[Dot]) {
         let runs = core::mem::take(&mut self.intervals);
         self.intervals.reserve(runs.len() + dots.len());
@@ -137,8 +137,8 @@ impl Clock {
         last(other) > last(self)
     }
 
-    /// Returns a clock with only the runs that hold any of these events. Use it for contexts only: a context may
-    /// cover less than its reader has seen. If a *record's* clock forgot a run, overwritten values would come back.
+    /// Returns a clock with only the intervals that contain any of these events. Use it for contexts only: a context may cover less than
+    /// its reader has seen. If a *record's* clock lost an interval, overwritten values would come back.
     pub fn runs_holding(&self, dots: impl IntoIterator<Item = Dot>) -> Clock {
         let runs = dots.into_iter().filter_map(|dot| self.run_of(dot));
         Clock::from_intervals(runs.map(|at| self.intervals[at]))
@@ -159,6 +159,5 @@ impl Clock {
     }
 }
 
-/// Adding a run may move all later ones. So a join of two lists of runs adds no more than this one by one, and sorts the
-/// runs of both if there are more.
+/// Inserting an interval may shift all later ones. So a join inserts at most this many one by one; with more, it sorts both lists together.
 pub(crate) const ADDED_SINGLY_MAX: usize = 8;

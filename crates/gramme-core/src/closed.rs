@@ -23,7 +23,7 @@ use crate::record::Record;
 use crate::seen::{Seen, SeenRow, read_row, write_row};
 use alloc::collections::BTreeMap;
 
-/// What one node has settled about an ended incarnation.
+/// One node's decision about a dead incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
     /// The writes of the incarnation that exist. The node refuses all others.
@@ -31,14 +31,13 @@ pub struct End {
     pub closed: bool,
 }
 
-/// The ended incarnations that one node knows of, in one partition; see the module.
+/// The dead incarnations that one node knows of, in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Closed {
     ends: BTreeMap<Incarnation, End>,
 }
 
 impl Closed {
-    /// Returns an empty set of ended incarnations.
     pub const fn new() -> Closed {
         Closed { ends: BTreeMap::new() }
     }
@@ -53,7 +52,7 @@ impl Closed {
         self.ends.get(&incarnation)
     }
 
-    /// Returns all ended incarnations in ascending order.
+    /// Returns all frozen or closed incarnations in ascending order.
     pub fn ends(&self) -> impl Iterator<Item = (Incarnation, &End)> {
         self.ends.iter().map(|(&incarnation, end)| (incarnation, end))
     }
@@ -66,7 +65,7 @@ impl Closed {
         }
     }
 
-    /// Whether no incarnation has ended.
+    /// Whether no incarnation is frozen or closed.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
@@ -113,8 +112,8 @@ impl Closed {
         }
     }
 
-    /// Makes a set final that all nodes have frozen. Returns `false` if this node has frozen another set, which a
-    /// sound caller never causes. From then on [`bases`] counts the missing numbers as seen.
+    /// Makes a set final once all nodes have frozen it. Returns `false` if this node has frozen another set, which a correct caller never
+    /// causes. From then on [`bases`] counts the missing numbers as seen.
     pub fn close(&mut self, incarnation: Incarnation, set: &SeenRow) -> bool {
         match self.ends.get_mut(&incarnation) {
             Some(end) if end.set == *set => {
@@ -126,9 +125,8 @@ impl Closed {
     }
 }
 
-/// Whether an incarnation that no process uses any more holds the frontier back, because some home has seen its writes
-/// with holes. An incarnation without holes need not be closed: if a further write of it arrives, the write extends the
-/// run or makes a hole.
+/// Whether a dead incarnation holds the frontier back, because some home has holes in its writes. An incarnation without holes need not be
+/// closed: any further write either extends the gapless prefix or makes a hole.
 pub fn holds_back<'a>(rows: impl IntoIterator<Item = &'a SeenRow>) -> bool {
     rows.into_iter().any(|row| row.base() < row.top())
 }
@@ -168,7 +166,7 @@ pub fn bases(seen: &Seen, closed: &Closed) -> Frontier {
     Frontier::from_bases(seen.rows().map(base).chain(never_seen))
 }
 
-/// Appends what a node has settled about one ended incarnation.
+/// Encodes a node's decision about one dead incarnation.
 pub fn write_end(w: &mut Writer, end: &End) {
     w.u8(end.closed.into());
     write_row(w, &end.set);
@@ -179,7 +177,7 @@ pub fn read_end(r: &mut Reader<'_>) -> Result<End, BadBytes> {
     Ok(End { closed: r.flag()?, set: read_row(r)? })
 }
 
-/// Appends all ended incarnations.
+/// Encodes all frozen or closed incarnations.
 pub fn write_closed(w: &mut Writer, closed: &Closed) {
     w.varint(closed.ends.len() as u64);
     for (incarnation, end) in &closed.ends {
@@ -201,5 +199,5 @@ pub fn read_closed(r: &mut Reader<'_>) -> Result<Closed, BadBytes> {
     Ok(closed)
 }
 
-/// The fewest bytes that one ended incarnation can take.
+/// The minimum encoded size of one dead incarnation.
 const END_BYTES_MIN: usize = 10;

@@ -72,13 +72,13 @@ pub fn decode_record(bytes: &Bytes) -> Result<Record, BadBytes> {
     read_record(unseal(bytes, RECORD_VERSION)?, bytes)
 }
 
-/// Checks that an encoded record is whole, without decoding it.
+/// Verifies the checksum and version of an encoded record, without decoding it.
 pub fn check_record(bytes: &Bytes) -> Result<(), BadBytes> {
     unseal(bytes, RECORD_VERSION).map(drop)
 }
 
-/// Decodes what [`encode_record`] has just returned, without looking for damage. So the caller gets the record's values
-/// as slices of these bytes.
+/// Decodes what [`encode_record`] has just returned, without verifying the checksum. This gives the caller the record's values as slices of
+/// these bytes.
 pub fn reread_record(bytes: &Bytes) -> Record {
     let body = &bytes[..bytes.len() - CHECKSUM_BYTES];
     let mut r = Reader::new(body);
@@ -186,7 +186,7 @@ pub fn checksum32(bytes: &[u8]) -> u32 {
     xxhash_rust::xxh3::xxh3_64(bytes) as u32
 }
 
-/// Ends the bytes of one of Gramme's formats: appends the checksum of everything written since `start`.
+/// Appends the checksum of everything written since `start`. All of Gramme's formats end this way.
 pub fn seal(w: &mut Writer, start: usize) {
     let sum = checksum32(&w.as_slice()[start..]);
     w.u32(sum);
@@ -218,7 +218,7 @@ impl Writer {
         Writer::default()
     }
 
-    /// Returns an empty writer with room for so many bytes.
+    /// Returns an empty writer with capacity for `bytes` bytes.
     pub fn with_capacity(bytes: usize) -> Writer {
         Writer { out: Vec::with_capacity(bytes) }
     }
@@ -390,14 +390,13 @@ impl<'a> Reader<'a> {
         if count > (self.left.len() / each) as u64 { Err(BadBytes::Malformed) } else { Ok(count as usize) }
     }
 
-    /// Reads a length and as many bytes.
+    /// Reads a length-prefixed slice.
     pub fn slice(&mut self) -> Result<&'a [u8], BadBytes> {
         let len = self.count(usize::MAX)?;
         self.raw(len)
     }
 
-    /// Reads a length and as many bytes, and returns them as a slice of `whole`. `whole` must be the buffer that this
-    /// reader reads, from where the reader began.
+    /// Reads a length-prefixed slice without copying it. `buffer` must be the buffer that this reader reads, from where the reader began.
     pub fn bytes_of(&mut self, whole: &Bytes) -> Result<Bytes, BadBytes> {
         let len = self.count(usize::MAX)?;
         let at = self.position();
@@ -405,7 +404,7 @@ impl<'a> Reader<'a> {
         Ok(whole.slice(at..at + len))
     }
 
-    /// Reads a length and as many bytes of UTF-8.
+    /// Reads a length-prefixed UTF-8 string.
     pub fn text(&mut self) -> Result<&'a str, BadBytes> {
         core::str::from_utf8(self.slice()?).map_err(|_| BadBytes::Malformed)
     }
@@ -433,5 +432,5 @@ const KIND_SUMMARY: u8 = 4;
 const INTERVAL_BYTES_MIN: usize = 10;
 /// The fewest bytes that a sibling can take. Decoders refuse a count for which the input is too short.
 const SIBLING_BYTES_MIN: usize = 53;
-/// A client's entries, and one each of numbers, collections and HyperLogLogs.
+/// A client's metadata entries, plus one each for counters, collections and HyperLogLogs.
 const STORED_META_ENTRIES_MAX: usize = META_ENTRIES_MAX + 3;

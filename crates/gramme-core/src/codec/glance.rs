@@ -1,5 +1,5 @@
-//! Looks at an encoded record without decoding it. Nearly every record has one sibling, and most requests only compare
-//! such records or replace one by the next.
+//! Peeks at an encoded record without decoding it. Nearly every record has one sibling, and most requests only compare such records or
+//! replace one with the next.
 
 use super::{
     CHECKSUM_BYTES, INTERVAL_BYTES_MIN, KIND_ELEMENTS, KIND_SUMMARY, KIND_TOMBSTONE, KIND_VALUE,
@@ -14,9 +14,8 @@ use crate::record::SpentList;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Names the encoded record of a key, if the record has one sibling. Two records of a key with the same mark show the
-/// same write, because no two writes share a dot. The checksum is that of the encoded record, so the two are also equal
-/// in what they remember of earlier writes.
+/// The fingerprint of an encoded record with one sibling. Two records of a key with the same mark hold the same write, because no two
+/// writes share a dot. The checksum covers the whole encoded record, so they also have the same history of earlier writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// The dot of the sibling.
@@ -25,7 +24,7 @@ pub struct Mark {
     pub checksum: u32,
 }
 
-/// An encoded record with one sibling, as far as one has to look into it.
+/// A partly decoded view of a record with one sibling.
 #[derive(Clone, Copy, Debug)]
 pub struct Glance<'a> {
     /// The intervals of the clock, encoded.
@@ -36,7 +35,7 @@ pub struct Glance<'a> {
     pub checksum: u64,
     /// 0 if the value never expires.
     pub ttl_ms: u64,
-    /// `None` for a tombstone. Of a collection these are its encoded elements, or its summary.
+    /// `None` for a tombstone. For a collection, its encoded elements or its summary.
     pub value: Option<&'a [u8]>,
     kind: u8,
     /// The overwritten writes that the record remembers, encoded.
@@ -45,7 +44,7 @@ pub struct Glance<'a> {
 }
 
 impl<'a> Glance<'a> {
-    /// Returns `None` if the bytes are no record of this release, or if it has no sibling or several.
+    /// Returns `None` if the bytes are not a record in this release's format, or if it does not have exactly one sibling.
     pub fn of(encoded: &'a [u8]) -> Option<Glance<'a>> {
         let (body, sum) = encoded.split_last_chunk::<CHECKSUM_BYTES>()?;
         let mut r = Reader::new(body);
@@ -80,7 +79,7 @@ impl<'a> Glance<'a> {
         Some(Glance { clock, dot, stamp, checksum, ttl_ms, value, kind, spent, sum })
     }
 
-    /// Returns about how many bytes the decoded clock takes at most.
+    /// Returns an approximate upper bound on the size of the decoded clock.
     pub fn clock_bytes_max(&self) -> usize {
         self.clock.len() / INTERVAL_BYTES_MIN * size_of::<Interval>()
     }
@@ -100,7 +99,7 @@ impl<'a> Glance<'a> {
         (self.ttl_ms > 0).then(|| self.stamp.ms().saturating_add(self.ttl_ms))
     }
 
-    /// Whether the record is that of a collection, and lacks the elements.
+    /// Whether the record holds a collection's summary instead of its elements.
     pub fn is_summary(&self) -> bool {
         self.kind == KIND_SUMMARY
     }
@@ -128,8 +127,8 @@ pub fn mark_of(encoded: &[u8]) -> Option<Mark> {
     Glance::of(encoded).map(|glance| glance.mark())
 }
 
-/// Looks at a record that came from a peer. Returns `None` if it could not be decoded, if its value fails the checksum,
-/// if it has no sibling or several, or if it is a large collection.
+/// Peeks at a record from a peer, and verifies it. Returns `None` if it cannot be decoded, if its value fails the checksum, if it does not
+/// have exactly one sibling, or if it is a large collection.
 pub fn glance_at_whole(encoded: &Bytes) -> Option<Glance<'_>> {
     check_record(encoded).ok()?;
     let glance = Glance::of(encoded)?;
