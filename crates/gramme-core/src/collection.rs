@@ -1,13 +1,13 @@
-//! Hashes, sets, sorted sets and lists that several nodes change at the same time. Afterwards readers see what both sides have
-//! added, and nothing that either has removed after it had seen it.
+//! Hashes, sets, sorted sets, lists and streams as CRDTs. After concurrent changes, readers see everything that either side added, except
+//! what a side removed after seeing it.
 //!
-//! A collection is the content of one sibling: all its elements, each with the dot and the stamp of the write that has put it
-//! there. In its metadata the sibling also keeps what it has *seen*: the writes of each coordinator to this key. Each of
-//! these knew all earlier ones of its own coordinator. So if one sibling lacks an element of another, there are two cases: it
-//! has not seen the element's dot, and the element is new; or it has, and somebody has removed the element.
+//! A collection is the content of one sibling: all its elements, each with the dot and stamp of the write that added it. The sibling's
+//! metadata also records its *history*: the writes to this key that it has seen, per coordinator. Each write has seen all earlier ones of
+//! its own coordinator. So if one sibling lacks an element that another has, either it has not seen the element's dot and the element is
+//! new, or it has and the element was removed.
 //!
-//! What was seen is never forgotten while the key exists: a fallback may have kept an old state as a hint, and would bring
-//! removed elements back. That takes some 10 bytes for each time that a home has started.
+//! The history is never pruned while the key exists, because a fallback may still hold an old state as a hint, which would bring removed
+//! elements back. This costs about 10 bytes per start of a home.
 
 mod changes;
 mod elements;
@@ -52,7 +52,7 @@ pub enum Kind {
 impl Kind {
     pub const ALL: [Kind; 5] = [Kind::Hash, Kind::Set, Kind::Sorted, Kind::List, Kind::Stream];
 
-    /// Returns the letter that stands for the kind in encoded bytes.
+    /// Returns the letter that encodes the kind.
     pub const fn letter(self) -> u8 {
         match self {
             Kind::Hash => b'h',
@@ -63,7 +63,7 @@ impl Kind {
         }
     }
 
-    /// Returns what Redis calls the kind.
+    /// Returns Redis's name for the type.
     pub const fn name(self) -> &'static str {
         match self {
             Kind::Hash => "hash",
@@ -79,7 +79,7 @@ impl Kind {
     }
 }
 
-/// A change of one element.
+/// A change to one element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edit {
     /// The field, the member, or the name of an item.
@@ -88,7 +88,7 @@ pub struct Edit {
 }
 
 impl Edit {
-    /// Returns the edit with bytes of its own. An element that stays in memory would keep a whole socket buffer there.
+    /// Returns a deep copy. Otherwise an element that stays in memory would keep a whole socket buffer alive.
     fn detached(&self) -> Edit {
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         match &self.to {
@@ -99,20 +99,20 @@ impl Edit {
     }
 }
 
-/// What becomes of an element.
+/// The new state of an element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum To {
     Value(Bytes),
-    /// The sum of what it is and this number. Additions of several nodes at the same time all count.
+    /// Adds this number to the value. Concurrent additions on several nodes all count.
     Sum(i64),
     Gone,
 }
 
-/// Changes that belong together.
+/// The edits of one write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edits {
     pub kind: Kind,
-    /// Whether the key first loses all that it has, whatever that is.
+    /// Whether to clear the key first, whatever its type.
     pub clears: bool,
     pub list: Vec<Edit>,
 }
@@ -129,12 +129,12 @@ impl Edits {
 /// What a write does to a key.
 #[derive(Clone, Copy, Debug)]
 pub enum Change<'e> {
-    /// Changes some elements. `first` is when the collection expires if it begins now. If `expiry` is `None`, the time to live
-    /// of an earlier one stays.
+    /// Changes some elements. `first` is the expiry if this write creates the collection. If `expiry` is `None`, an existing collection
+    /// keeps its TTL.
     Edit { edits: &'e Edits, first: Expiry, expiry: Option<Expiry> },
-    /// Changes only the time to live of the whole.
+    /// Changes only the TTL.
     Extend(Expiry),
-    /// Replaces the whole: SET, DEL and all other writes.
+    /// Replaces the whole value: SET, DEL and all other writes.
     Replace,
 }
 
@@ -146,11 +146,11 @@ pub enum Unchanged {
     NoSum(NoSum),
 }
 
-/// What all siblings of a key say together.
+/// The merged state of all siblings of a key.
 struct Whole<'r> {
-    /// Whether readers see a plain value, because it was written last.
+    /// Whether readers see a string, because it was written last.
     is_plain: bool,
-    /// The siblings, each with what it has seen. None if the collection has expired.
+    /// The siblings, each with its history. Empty if the collection has expired.
     parts: Vec<(&'r Sibling, Seen)>,
     seen: Seen,
     expiry: Expiry,
@@ -160,7 +160,7 @@ impl<'r> Whole<'r> {
     fn of(record: &'r Record, now_ms: u64) -> Whole<'r> {
         let parts: Vec<(&Sibling, Seen)> = record.siblings().iter().map(|it| (it, Seen::of(it))).collect();
         let is_plain = counter::shows_a_string(record, now_ms);
-        // Of a hash and a set, the one written last shows.
+        // If the siblings differ in kind, the one written last wins.
         let latest = parts.iter().filter(|(_, seen)| seen.kind.is_some());
         let kind = latest.max_by_key(|(it, _)| (it.stamp, it.dot)).and_then(|(_, seen)| seen.kind);
         let mut whole = Whole { is_plain, parts, seen: Seen { kind, ..Seen::default() }, expiry: 0 };
@@ -178,8 +178,7 @@ impl<'r> Whole<'r> {
         whole
     }
 
-    /// Returns the elements of all siblings of the kind that shows, without those that somebody has removed. `None` if nothing is
-    /// left.
+    /// Merges the elements of all siblings of the winning kind, omitting removed ones. Returns `None` if nothing is left.
     fn elements(&self) -> Option<Arc<Elements>> {
         if let [(one, _)] = &self.parts[..] {
             return elements_of(one).cloned();
@@ -194,7 +193,7 @@ impl<'r> Whole<'r> {
         (!all.is_empty()).then(|| Arc::new(all))
     }
 
-    /// Makes a new sibling say all this, with these elements.
+    /// Stores the merged state and these elements in a new sibling.
     fn keep_in(mut self, sibling: &mut Sibling, elements: Option<Arc<Elements>>) {
         self.seen.kind = elements.as_ref().map(|elements| elements.kind());
         sibling.set_content(content_of(elements));
@@ -203,10 +202,10 @@ impl<'r> Whole<'r> {
     }
 }
 
-/// Joins two collections, each with the writes that it has seen. Looks only at the elements in which they differ.
+/// Joins two collections, each with the writes that it has seen. Visits only the elements in which they differ.
 fn together((one, by_one): (Elements, &Clock), (other, by_other): (Elements, &Clock)) -> Elements {
     let has = |versions: &[Version], dot: Dot| versions.iter().any(|it| it.dot == dot);
-    // What each of the two lacks to be the result. The shorter list is carried out.
+    // The changes that would turn each side into the result. The shorter list is applied.
     let (mut for_one, mut for_other) = (Vec::new(), Vec::new());
     for (name, ones, others) in one.differences(&other) {
         let kept = ones.iter().filter(|it| has(others, it.dot) || !by_other.covers(it.dot));
@@ -230,14 +229,14 @@ pub fn elements_of(sibling: &Sibling) -> Option<&Arc<Elements>> {
     if let Content::Elements(elements) = &sibling.content { Some(elements) } else { None }
 }
 
-/// Whether somebody has written a collection under this key, and others may not know what has become of it.
+/// Whether any sibling has a collection's history: the key holds or held a collection, and other nodes may not know its fate.
 pub fn has_seen(record: &Record) -> bool {
     record.siblings().iter().any(|sibling| sibling.meta(NAME).is_some())
 }
 
-/// Completes the sibling of a write in an `lww` bucket. Returns whether the write replaces all siblings of the record. Otherwise
-/// it replaces what its client has seen. The dot of the sibling must be the one under which the coordinator stores it. `kept` is
-/// how many versions of a number an element may keep, or `None` if some home may not have seen all of them.
+/// Completes the sibling of a write in an `lww` bucket. Returns whether the write replaces all siblings of the record; otherwise it
+/// replaces what its client has seen. The sibling must already have the dot under which the coordinator stores it. `kept` is how many
+/// versions a counter element may keep, or `None` if some home may not have seen them all.
 pub fn write(
     record: &Record,
     sibling: &mut Sibling,
@@ -281,7 +280,7 @@ pub fn write(
         Change::Extend(_) | Change::Replace => {
             (whole.seen.kind, whole.seen.turn) = (None, 0);
             whole.seen.keep_in(sibling);
-            // Somebody has set the key since a client read the value whose time to live it changes. That value stays hidden.
+            // The key was set after the client read the value whose TTL it is changing. That older value stays hidden.
             return Ok(!matches!(change, Change::Extend(_)));
         }
     };
@@ -289,8 +288,8 @@ pub fn write(
     Ok(true)
 }
 
-/// Completes the tombstone that replaces an expired value. It removes no element of an expired collection, because another home may
-/// have extended the time to live. The elements that an expired string had replaced stay replaced.
+/// Completes the tombstone that replaces an expired value. It removes no elements of an expired collection, because another home may have
+/// extended the TTL. Elements that an expired string replaced stay replaced.
 pub fn bury(record: &Record, tombstone: &mut Sibling) {
     let whole = Whole::of(record, 0);
     if whole.is_plain {
@@ -298,14 +297,14 @@ pub fn bury(record: &Record, tombstone: &mut Sibling) {
     }
 }
 
-/// Returns the sibling with this dot that says alone what the siblings of a collection say together. It has the stamp of the last one,
-/// so it wins and loses against the same writes. `None` if there is only one, or if a plain value or a number is among them that counts.
+/// Merges the siblings of a collection into one with this dot. It has the stamp of the latest, so it wins and loses against the same
+/// writes. Returns `None` if there is only one sibling, if a string was written last, or if the record has counter runs.
 pub fn united(record: &Record, dot: Dot) -> Option<Sibling> {
     let last = record.last_written().filter(|last| !matches!(last.content, Content::Value(_)))?;
     if record.siblings().len() < 2 || !has_seen(record) || counter::has_runs(record) {
         return None;
     }
-    // Readers see by their own clocks whether it has expired.
+    // Readers decide by their own system clocks whether it has expired.
     let (mut whole, mut sibling) = (Whole::of(record, 0), Sibling { dot, ..last.clone() });
     whole.seen.write_after(dot);
     let elements = whole.elements();
@@ -322,8 +321,8 @@ pub fn shown(record: &Record, now_ms: u64) -> Option<Arc<Elements>> {
     has_seen(record).then(|| Whole::of(record, now_ms)).filter(|whole| !whole.is_plain)?.elements()
 }
 
-/// Makes a record that was read ready for clients: its last sibling has all elements, and the others have none. The dots stay,
-/// and so do the record's tag and its context. Nobody may store it.
+/// Prepares a record for clients: its latest sibling gets all elements, and the others none. The dots are unchanged, and so are the
+/// record's tag and context. The result must not be stored.
 pub fn show(record: &mut Record, now_ms: u64) {
     if !has_seen(record) {
         return;
@@ -343,12 +342,12 @@ pub fn show(record: &mut Record, now_ms: u64) {
     });
 }
 
-/// Gives a sibling that nobody will store the elements of a draft.
+/// Puts a draft's elements into a sibling that will not be stored.
 pub fn fill(sibling: &mut Sibling, elements: Arc<Elements>) {
     sibling.set_content(content_of(Some(elements)));
 }
 
-/// Gives readers who know no collections a text in their place.
+/// Replaces each collection with its JSON text, for readers that do not support collections.
 pub fn tell(record: &mut Record, text: impl Fn(&Elements) -> Bytes) {
     record.amend(|sibling| {
         if let Some(elements) = elements_of(sibling) {
@@ -359,7 +358,7 @@ pub fn tell(record: &mut Record, text: impl Fn(&Elements) -> Bytes) {
     });
 }
 
-/// Returns the edits that make any key what this sibling is; `None` if it is no collection.
+/// Returns the edits that replace any key's value with this sibling's collection; `None` if it is not a collection.
 pub fn whole(sibling: &Sibling) -> Option<Edits> {
     let elements = elements_of(sibling)?;
     let list =
@@ -367,7 +366,7 @@ pub fn whole(sibling: &Sibling) -> Option<Edits> {
     Some(Edits { kind: elements.kind(), clears: true, list })
 }
 
-/// Returns the edits that make one collection another. `None` if they are of different kinds, or neither is one.
+/// Returns the edits that turn one collection into another. `None` if they are of different kinds, or neither is a collection.
 pub fn difference(from: &Sibling, to: &Sibling) -> Option<Edits> {
     let kind = elements_of(from).or(elements_of(to))?.kind();
     let elements = |sibling: &Sibling| match &sibling.content {
@@ -381,7 +380,7 @@ pub fn difference(from: &Sibling, to: &Sibling) -> Option<Edits> {
     Some(Edits { kind, clears: false, list })
 }
 
-/// Returns when the value of a record that has seen a collection expires; 0 means never.
+/// Returns when the value of a record with a collection's history expires; 0 means never.
 pub fn expires_ms(record: &Record) -> Expiry {
     let whole = Whole::of(record, 0);
     match record.last_written() {

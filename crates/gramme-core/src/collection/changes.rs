@@ -1,5 +1,5 @@
-//! What has changed in large collections, as nodes send it beside a record with summaries. A node that has the earlier state then
-//! needs no other elements. Byte table: `docs/format/record.md#changes`.
+//! Deltas of large collections, which nodes send along with a record's summaries. A node that has the earlier state then needs no other
+//! elements. Byte table: `docs/format/record.md#changes`.
 
 use super::{Elements, read_versions, write_versions};
 use crate::codec::{BadBytes, Reader, Writer};
@@ -8,9 +8,9 @@ use bytes::Bytes;
 /// The elements in which one state of a collection differs from another.
 #[derive(Clone, Copy, Debug)]
 pub struct Changes<'b> {
-    /// The checksum of the state that the changes lead to.
+    /// The checksum of the new state.
     pub to: u64,
-    /// The checksum of the state on which they build.
+    /// The checksum of the base state.
     pub from: u64,
     elements: &'b [u8],
 }
@@ -30,7 +30,7 @@ impl<'b> Changes<'b> {
         }
     }
 
-    /// Reads what [`Changes::write`] has appended, as far as it can be read.
+    /// Reads what [`Changes::write`] appended, and stops at the first malformed entry.
     pub fn read(bytes: &'b [u8]) -> impl Iterator<Item = Changes<'b>> {
         let mut r = Reader::new(bytes);
         core::iter::from_fn(move || {
@@ -38,7 +38,7 @@ impl<'b> Changes<'b> {
         })
     }
 
-    /// Returns the elements of a summary, made of those on which the changes build.
+    /// Applies the changes to their base state, and checks the result against the summary.
     pub fn apply(&self, from: &Elements, summary: &Elements) -> Result<Elements, BadBytes> {
         let (mut elements, mut r) = (from.clone(), Reader::new(self.elements));
         while r.remaining() > 0 {

@@ -1,5 +1,4 @@
-//! The elements of one collection, with the writes that have put them there. Copies share what they have in common, and a change
-//! costs the same however many elements there are.
+//! The elements of one collection, with the writes that added them. Clones share structure, so a change never copies the whole collection.
 
 mod codec;
 mod scan;
@@ -24,7 +23,7 @@ use scan::HashIndex;
 use sums::{added, shown};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What one write has put into an element.
+/// One write's version of an element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     pub dot: Dot,
@@ -35,8 +34,8 @@ pub struct Version {
     pub value: Bytes,
 }
 
-/// The versions of one element, at least one, in order of stamp and dot. There are several if several nodes have changed it at
-/// the same time, or have added to it.
+/// The versions of one element: at least one, ordered by stamp and dot. There are several if several nodes changed it concurrently, or
+/// incremented it.
 pub type Versions = Arc<[Version]>;
 
 /// The versions of an element, with the sum of their checksums.
@@ -60,7 +59,7 @@ impl Element {
         shown(&self.versions)
     }
 
-    /// Like [`Element::shown`], with the rules of streams for concurrent writes.
+    /// Like [`Element::value`], but applies the rules of streams for concurrent writes.
     fn shown_in(&self, kind: Kind, name: &[u8]) -> Bytes {
         let resolved = if kind == Kind::Stream { groups::resolve(name, &self.versions) } else { None };
         resolved.unwrap_or_else(|| self.shown())
@@ -88,11 +87,11 @@ pub struct Elements {
     by_score: Sorted<(Score, Bytes), ()>,
     /// The pending entries of a stream by group and consumer.
     by_consumer: Sorted<Assignment, ()>,
-    /// The names of a large hash, set or sorted set in the order of a scan.
+    /// The names of a large hash, set or sorted set, in scan order.
     by_hash: Option<HashIndex>,
     bytes: u64,
     checksum: u64,
-    /// Set if the elements are elsewhere: how many there are.
+    /// The number of elements, if this is only a summary.
     elsewhere: Option<usize>,
 }
 
@@ -111,23 +110,23 @@ impl Elements {
         Elements { kind, by_name, by_score, by_consumer, by_hash: None, bytes: 0, checksum, elsewhere: None }
     }
 
-    /// Returns the same collection without its elements. It says what there is, and nobody can read or change it.
+    /// Returns the collection's summary: its kind, size and checksum. A summary's elements cannot be read or changed.
     pub fn summary(&self) -> Elements {
         let elsewhere = Some(self.len());
         Elements { bytes: self.bytes, checksum: self.checksum, elsewhere, ..Elements::new(self.kind) }
     }
 
-    /// Whether the elements are elsewhere.
+    /// Whether this is only a summary, without the elements.
     pub fn is_summary(&self) -> bool {
         self.elsewhere.is_some()
     }
 
-    /// Whether homes store each element in a row of its own, and tell each other only the summary.
+    /// Whether homes store each element in its own row, and send each other only the summary.
     pub fn is_large(&self) -> bool {
         self.bytes > COLLECTION_ROW_BYTES_MAX
     }
 
-    /// Says which limit of a collection the elements exceed, if any.
+    /// Returns an error if the collection exceeds a size limit.
     pub fn check_size(&self) -> Result<(), String> {
         match (self.len(), self.bytes) {
             (len, _) if len > COLLECTION_ELEMENTS_MAX => {
@@ -140,7 +139,7 @@ impl Elements {
         }
     }
 
-    /// Returns a collection of one element without a name, for readers who only want to know that there is one.
+    /// Returns a collection with one unnamed element, for readers that only check for existence.
     pub(crate) fn nameless(kind: Kind) -> Elements {
         let version =
             Version { dot: Dot::default(), stamp: Stamp::default(), adds: false, value: Bytes::new() };
@@ -161,12 +160,12 @@ impl Elements {
         self.len() == 0
     }
 
-    /// Returns about how many bytes the elements take in a record. It depends on them alone, so all homes count the same.
+    /// Returns the approximate encoded size. It depends only on the elements, so all homes get the same number.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Returns the sum of the checksums of all versions. So a change of one element needs no look at the others.
+    /// Returns the sum of the checksums of all versions. A sum can be updated without reading the other elements.
     pub fn checksum(&self) -> u64 {
         self.checksum
     }
@@ -253,7 +252,7 @@ impl Elements {
         self.by_name.get(name).map_or(&[], |element| &element.versions)
     }
 
-    /// Gives an element these versions. Without any it is gone.
+    /// Sets an element's versions. An empty list removes the element.
     pub fn put(&mut self, name: &Bytes, mut versions: Vec<Version>) {
         assert!(!self.is_summary(), "the elements of a summary are elsewhere");
         versions.sort_unstable_by_key(|version| (version.stamp, version.dot));
@@ -285,7 +284,7 @@ impl Elements {
         }
     }
 
-    /// Changes an element with the write of this dot.
+    /// Applies an edit as the write with this dot.
     pub fn edit(&mut self, edit: &Edit, dot: Dot, stamp: Stamp, kept: Option<usize>) -> Result<(), NoSum> {
         let versions = match &edit.to {
             To::Gone => Vec::new(),
@@ -296,8 +295,8 @@ impl Elements {
         Ok(())
     }
 
-    /// Returns each element whose versions differ from those in `other`, in the order of names: with its versions here, and those
-    /// there. If one collection was made of the other, this costs as much as has changed.
+    /// Returns each element whose versions differ from those in `other`, in name order, with its versions in `self` and in `other`. If one
+    /// collection was derived from the other, the cost is proportional to the changes.
     pub fn differences<'e>(
         &'e self,
         other: &'e Elements,
@@ -308,7 +307,7 @@ impl Elements {
         all.map(move |(name, here, there)| (name, versions(here), versions(there)))
     }
 
-    /// Makes a collection of elements whose names ascend.
+    /// Builds a collection from elements sorted by name.
     pub(super) fn of(kind: Kind, all: Vec<(Bytes, Versions)>) -> Elements {
         let mut elements = Elements::new(kind);
         let counted = |(name, versions): (Bytes, Versions)| {
@@ -334,7 +333,7 @@ impl Elements {
         elements
     }
 
-    /// Returns these elements as a collection of this kind, or none if they are of another.
+    /// Returns a clone if the collection is of this kind, and otherwise an empty one that is.
     pub(super) fn or_none(&self, kind: Kind) -> Elements {
         if self.kind == kind { self.clone() } else { Elements::new(kind) }
     }
@@ -349,7 +348,7 @@ fn checksum_of(name: &[u8], version: &Version) -> u64 {
     xxh3_64_with_seed(&version.value, xxh3_64_with_seed(name, xxh3_64_with_seed(&head, 0)))
 }
 
-/// A score of a sorted set, in the order of numbers.
+/// A sorted set's score, encoded so that integer order matches numeric order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Score(i64);
 
@@ -364,14 +363,14 @@ impl Score {
         f64::from_bits(if self.0 < 0 { !(self.0 ^ i64::MIN) } else { self.0 } as u64)
     }
 
-    /// Reads the value of a member. Only another program can have written one that is no number.
+    /// Parses a member's value. Only another program can have written one that is not a number.
     fn read(text: &[u8]) -> Score {
         let number = core::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
         Score::of(number.filter(|number| !number.is_nan()).unwrap_or_default())
     }
 }
 
-/// About what a version takes beside its name and its value.
+/// The approximate size of a version, excluding its name and value.
 const VERSION_BYTES: u64 = 20;
 
 #[cfg(test)]

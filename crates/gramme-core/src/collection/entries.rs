@@ -1,5 +1,5 @@
-//! The entries of a stream. An entry has its id as its name, so that both have the same order, and fields with values. The element
-//! with the empty name is the stream's [`Header`], and those of [`super::groups`] lie between it and the first entry.
+//! The entries of a stream. An entry is an element whose name is its id, so both sort alike, and whose value holds its fields and values.
+//! The element with the empty name is the stream's [`Header`], and those of [`super::groups`] sort between it and the first entry.
 
 use super::{Edit, Elements, Kind, To, groups};
 use crate::codec::{BadBytes, Reader, Writer};
@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 
-/// The time of an entry in milliseconds since 1970, and its number among those of the same millisecond.
+/// An entry's id: its time in milliseconds since 1970, and its sequence number within that millisecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Id {
     pub ms: u64,
@@ -32,12 +32,12 @@ impl Id {
         }
     }
 
-    /// Returns the name of the entry: 16 bytes in the order of ids.
+    /// Returns the entry's element name: 16 bytes that sort like the ids.
     pub fn name(self) -> Bytes {
         Bytes::copy_from_slice(&(u128::from(self.ms) << 64 | u128::from(self.number)).to_be_bytes())
     }
 
-    /// Returns the id of the entry with this name, or `None` if it is no entry.
+    /// Returns the id of the entry with this name, or `None` if the element is not an entry.
     pub fn of(name: &[u8]) -> Option<Id> {
         let whole = u128::from_be_bytes(name.try_into().ok()?);
         Some(Id { ms: (whole >> 64) as u64, number: whole as u64 })
@@ -62,10 +62,10 @@ impl fmt::Display for Id {
 /// The name of the header.
 pub const LAST: Bytes = Bytes::new();
 
-/// What a stream remembers of entries that are gone. Adding an entry does not change the stored header.
+/// What a stream remembers about removed entries. Adding an entry does not change the stored header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// The last id that the stream has given. No other entry may get it.
+    /// The last id that the stream has assigned. It is never reused.
     pub last_id: Id,
     /// The highest id that XDEL has deleted. Needs level 3.
     pub max_deleted: Id,
@@ -80,7 +80,7 @@ impl Header {
         Header { last_id: stored.last_id.max(newest.unwrap_or_default()), ..stored }
     }
 
-    /// Returns the edit that stores the header. A write lowers none of its fields.
+    /// Returns the edit that stores the header. It never lowers a field.
     pub fn put(&self) -> Edit {
         Edit { name: LAST, to: To::Value(self.encode()) }
     }
@@ -120,7 +120,7 @@ impl Header {
     }
 }
 
-/// Returns the last id that a stream has given.
+/// Returns the last id that a stream has assigned.
 pub fn last_id(stream: &Elements) -> Id {
     Header::read(stream).last_id
 }
@@ -150,7 +150,7 @@ pub fn needs_level_3(elements: &Elements) -> bool {
     elements.kind() == Kind::Stream && (Header::read(elements).has_counters() || groups::exist_in(elements))
 }
 
-/// Returns the value of an entry with these fields and values, which come in turn.
+/// Encodes an entry's value from alternating fields and values.
 pub fn value_of(fields: &[Bytes]) -> Bytes {
     let mut w = Writer::with_capacity(fields.iter().map(|field| field.len() + 2).sum());
     fields.iter().for_each(|field| w.slice(field));

@@ -1,19 +1,19 @@
-//! The condition of a write that depends only on the elements that it changes. Writes of other elements do not make it fail, so pushes
-//! do not starve the pops of a busy queue, and additions to different members of a leaderboard do not wait for each other.
+//! A precondition on only the elements that a write changes. Writes to other elements do not make it fail, so pushes do not starve the pops
+//! of a busy queue, and increments of different members of a leaderboard do not wait for each other.
 
 use super::{Edits, Elements, Kind};
 
-/// What the elements that some edits name were when their client read them.
+/// The state of the edited elements when the client read them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected {
     /// The sum of the checksums of their versions. An element that is not there has none.
     pub checksum: u64,
-    /// The index of the first one, if that matters; below 0 it counts from the end. The others follow it, away from that end.
+    /// The index of the first element, if that matters; a negative index counts from the end. The others follow it, away from that end.
     pub index: Option<i64>,
 }
 
 impl Expected {
-    /// Returns the condition that these edits find their elements as they are in `held`.
+    /// Returns the precondition that the edited elements are still as they are in `current`.
     pub fn of(held: Option<&Elements>, edits: &Edits, index: Option<i64>) -> Expected {
         let of = |held: &Elements| {
             edits.list.iter().map(|edit| held.checksum_of(&edit.name)).fold(0, u64::wrapping_add)
@@ -21,7 +21,7 @@ impl Expected {
         Expected { checksum: held.map_or(0, of), index }
     }
 
-    /// Whether a collection has the elements of these edits as expected.
+    /// Whether the edited elements are in the expected state.
     pub fn holds(&self, held: Option<&Elements>, edits: &Edits) -> bool {
         let are_in_place = |index: i64| {
             let Some(held) = held else { return false };

@@ -1,10 +1,10 @@
-//! Fetches the elements of a summary from a node that has them, and only those that the asker lacks. The two nodes need no common
-//! past: the asker begins with any state of the collection, or with none.
+//! Fetches a summary's elements from a node that has them, transferring only those that the requester lacks. The two nodes need no common
+//! history: the requester starts from any state of the collection, or from none.
 //!
-//! The asker names ranges of positions. The giver divides each into smaller ones, and tells their first names and their checksums.
-//! The asker compares these with its own elements between the same names, and asks again for the ranges that differ. Of a short range
-//! the giver sends the elements. So four or five questions find a few changes among 100,000 elements, and no answer keeps a node
-//! busy for long. Byte table: `docs/format/record.md#ranges`.
+//! The requester asks for ranges of positions. The source splits each into smaller ones, and replies with their first names and checksums.
+//! The requester compares these with its own elements between the same names, and asks again for the ranges that differ. For a short range
+//! the source sends the elements. So four or five requests find a few changes among 100,000 elements, and no reply keeps a node busy for
+//! long. Byte table: `docs/format/record.md#ranges`.
 
 use super::{Elements, Version, read_versions, write_versions};
 use crate::codec::{BadBytes, Reader, Writer};
@@ -13,26 +13,26 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// Elements that an asker wants to know of, by their positions in the order of names.
+/// A requested range of elements, by position in name order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
     pub first: u32,
     pub count: u32,
-    /// Whether the asker has so few of them that checksums would not help.
+    /// Whether the requester has so few of them that checksums would not help.
     pub is_missing: bool,
 }
 
-/// The asker's side.
+/// The requester's side of a fetch.
 #[derive(Debug)]
 pub struct Fetch {
     summary: Elements,
-    /// The state with which the asker began, with all that has come.
+    /// The requester's initial state, updated with everything received so far.
     elements: Elements,
     /// The ranges that still differ. The last ones are asked for first, so that this list stays short.
     open: Vec<Open>,
 }
 
-/// A range that differs. It has all names from `low` on, and below `high`.
+/// A range that differs: all names from `low` (inclusive) to `high` (exclusive).
 #[derive(Debug)]
 struct Open {
     wanted: Wanted,
@@ -40,14 +40,14 @@ struct Open {
     high: Option<Bytes>,
 }
 
-/// What an answer says of the next elements of a range.
+/// One part of a reply: an element, or the checksum of a subrange.
 enum Part {
     Element(Vec<Version>),
     Range { count: u32, checksum: u64 },
 }
 
 impl Fetch {
-    /// Begins with the elements that the asker has.
+    /// Starts a fetch from the elements that the requester already has.
     pub fn begin(summary: &Elements, known: Option<&Elements>) -> Fetch {
         let elements = known.map_or_else(|| Elements::new(summary.kind()), |it| it.or_none(summary.kind()));
         let count = u32::try_from(summary.len()).unwrap_or(u32::MAX);
@@ -56,12 +56,12 @@ impl Fetch {
         Fetch { summary: summary.clone(), elements, open }
     }
 
-    /// Returns the next question. It is empty if nothing differs any more.
+    /// Returns the ranges for the next request; none if nothing differs any more.
     pub fn wanted(&self) -> Vec<Wanted> {
         self.open.iter().rev().take(FETCH_RANGES_MAX).map(|open| open.wanted).collect()
     }
 
-    /// Takes the answer to the last question.
+    /// Applies the reply to the last request.
     pub fn take(&mut self, answer: &[u8]) -> Result<(), BadBytes> {
         let (mut r, mut differing) = (Reader::new(answer), Vec::new());
         loop {
@@ -74,7 +74,7 @@ impl Fetch {
         }
     }
 
-    /// Returns the elements of the summary.
+    /// Returns the fetched elements, or an error if they do not match the summary.
     pub fn end(self) -> Result<Elements, BadBytes> {
         if self.elements == self.summary { Ok(self.elements) } else { Err(BadBytes::Checksum) }
     }
@@ -91,7 +91,7 @@ impl Fetch {
         while let Some((name, part)) = next {
             let count = match part {
                 Part::Element(_) => 1,
-                // Each answer must bring the asker nearer to the end.
+                // Every reply must make progress.
                 Part::Range { count, .. } if 0 < count && count < all && count <= end - first => count,
                 Part::Range { .. } => return Err(BadBytes::Malformed),
             };
@@ -111,13 +111,13 @@ impl Fetch {
         Ok(())
     }
 
-    /// Returns the positions of the asker's elements between two names.
+    /// Returns the positions of the requester's elements between two names.
     fn between(&self, low: &Bytes, high: Option<&Bytes>) -> Range<usize> {
         let start = self.elements.position(low);
         start..high.map_or(self.elements.len(), |high| self.elements.position(high)).max(start)
     }
 
-    /// Replaces the asker's elements at these positions with one.
+    /// Replaces the requester's elements at these positions with a single element.
     fn leave_only(&mut self, positions: Range<usize>, name: &Bytes, versions: Vec<Version>) {
         let (mut gone, mut is_there) = (Vec::new(), false);
         if !positions.is_empty() {
@@ -137,7 +137,7 @@ fn is_missing(own: usize, count: u32) -> bool {
     own < count as usize / 2
 }
 
-/// Answers the first ranges of a question: as many as fit a page, and at least one.
+/// Builds the reply to a request. It covers as many of the first ranges as fit in a page, and at least one.
 pub fn answer(elements: &Elements, wanted: &[Wanted]) -> Result<Bytes, BadBytes> {
     let mut page = Page { w: Writer::new(), parts: 0 };
     for &Wanted { first, count, is_missing } in wanted {
@@ -158,7 +158,7 @@ pub fn answer(elements: &Elements, wanted: &[Wanted]) -> Result<Bytes, BadBytes>
                     break;
                 }
             }
-            // The asker asks again for what the page has no room for.
+            // The requester asks again for whatever does not fit in the page.
             step = count as usize;
         }
         while let Some((name, _)) = elements.at(at).filter(|_| at < end) {
@@ -197,7 +197,7 @@ fn read_part(r: &mut Reader<'_>) -> Result<(Bytes, Part), BadBytes> {
     })
 }
 
-/// Into how many ranges the giver divides one.
+/// The number of subranges into which the source splits a range.
 const FAN_OUT: usize = 16;
-/// The giver sends the elements of a range that has no more than these.
+/// The source sends the elements themselves for a range of at most this many.
 const LISTED_MAX: usize = 8;

@@ -25,7 +25,7 @@ pub struct Group {
     pub position: Id,
     /// How many of all entries ever added the group has passed; `None` if that is unknown.
     pub entries_read: Option<u64>,
-    /// Drawn anew whenever a client sets the position. Within an epoch the position only advances.
+    /// Chosen at random whenever a client sets the position. Within an epoch the position only advances.
     pub epoch: u32,
 }
 
@@ -128,7 +128,7 @@ impl Group {
         start([consumer, &[0]].concat().into()) - start(Bytes::copy_from_slice(consumer))
     }
 
-    /// Returns the consumers that have pending entries, each with their number.
+    /// Returns the consumers that have pending entries, each with its count.
     pub fn owners<'s>(&'s self, stream: &'s Elements) -> impl Iterator<Item = (Bytes, usize)> {
         let index = stream.by_consumer();
         let mut position = index.position(&(self.name.clone(), Bytes::new(), Id::ZERO));
@@ -240,7 +240,7 @@ fn encode_option(number: Option<u64>) -> u64 {
     number.map_or(0, |number| number.saturating_add(1))
 }
 
-/// Values lie under the checksum of their collection, so only another program can have written one that does not decode.
+/// The collection's checksum covers its values, so only another program can have written one that does not decode.
 fn decode<T: Default>(value: &[u8], read: impl FnOnce(&mut Reader<'_>) -> Result<T, BadBytes>) -> T {
     read(&mut Reader::new(value)).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The bytes of elements, of their summary, and of the versions of one. Byte tables: `docs/format/record.md#collections`.
+//! The encoding of elements, summaries and versions. Byte tables: `docs/format/record.md#collections`.
 
 use super::{Elements, Kind, Version, Versions};
 use crate::codec::{BadBytes, Reader, Writer};
@@ -15,7 +15,7 @@ impl Elements {
         w.varint(self.bytes);
     }
 
-    /// Reads [`Elements::write_summary`] back. The checksum stands with the sibling.
+    /// Reads [`Elements::write_summary`] back. The checksum is stored in the sibling.
     pub(crate) fn read_summary(bytes: &[u8], checksum: u64) -> Result<Elements, BadBytes> {
         let mut r = Reader::new(bytes);
         let (kind, len, bytes) = (Kind::of_letter(r.u8()?)?, r.count(usize::MAX)?, r.varint()?);
@@ -61,7 +61,7 @@ impl Elements {
         }
     }
 
-    /// Reads [`Elements::write`] back. Names and values are slices of `whole`.
+    /// Reads [`Elements::write`] back. Names and values are slices of `buffer`.
     pub(crate) fn read(whole: &Bytes) -> Result<Elements, BadBytes> {
         let r = &mut Reader::new(whole);
         let kind = Kind::of_letter(r.u8()?)?;

@@ -1,7 +1,7 @@
 //! Cursors over the elements of a collection, for HSCAN, SSCAN and ZSCAN.
 //!
-//! A cursor is a number, so it cannot hold a name, and positions shift when elements come and go. A scan therefore goes in the order of
-//! the names' hashes, and its cursor is the next hash. That order is the same at every node, and no write changes it.
+//! A cursor is a number, so it cannot hold a name, and positions shift as elements are added and removed. A scan therefore follows the
+//! order of the names' hashes, and its cursor is the next hash. That order is the same on every node, and no write changes it.
 
 use super::{Elements, Kind};
 use alloc::sync::Arc;
@@ -18,7 +18,7 @@ pub struct Page<'e> {
 }
 
 impl Elements {
-    /// Returns about `count` names from a cursor on; 0 starts a scan. A small collection comes whole, in the order of names.
+    /// Returns about `count` names, starting at a cursor; 0 starts a scan. A small collection is returned in one page, in name order.
     pub fn scan(&self, cursor: u64, count: usize) -> Page<'_> {
         let Some(index) = self.by_hash.as_ref().filter(|_| self.is_large()) else {
             return Page { names: self.names().collect(), next: 0 };
@@ -111,7 +111,7 @@ impl HashIndex {
 
     /// Returns the entries whose hashes are at least `from`, in order.
     fn iter_from(&self, from: u64) -> impl Iterator<Item = &Entry> {
-        // The subtrees that are still to come, the next one last.
+        // A stack of the subtrees still to visit.
         let mut pending = Vec::new();
         let (mut node, mut depth) = (&*self.0, 0);
         while let Node::Branch(children) = node {
@@ -151,7 +151,7 @@ fn bit(hash: u64, depth: u32) -> usize {
     (hash >> (HASH_BITS - 1 - depth) & 1) as usize
 }
 
-/// JavaScript and Lua hold numbers of so many bits exactly.
+/// JavaScript and Lua represent integers of this many bits exactly.
 const HASH_BITS: u32 = 52;
 /// A write copies one leaf, so leaves stay small.
 const LEAF_NAMES_MAX: usize = 32;

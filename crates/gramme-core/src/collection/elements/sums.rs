@@ -1,4 +1,4 @@
-//! The value of an element that several nodes have set, or have added to.
+//! Computes the value of an element that several nodes have set or incremented.
 
 use super::Version;
 use crate::counter::{self, NoSum};
@@ -8,7 +8,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Returns the value that readers see: the one set last, with what was added to it.
+/// Returns the value that readers see: the one set last, plus its increments.
 pub(super) fn shown(versions: &[Version]) -> Bytes {
     let Some(last) = versions.last() else { return Bytes::new() };
     if versions.len() == 1 {
@@ -21,7 +21,7 @@ pub(super) fn shown(versions: &[Version]) -> Bytes {
     }
 }
 
-/// Returns the version that was set last, and what was added to it. If only additions are left, those that came last count.
+/// Returns the version that was set last, and the sum of its increments. If only increments are left, those with the latest stamp count.
 fn latest(versions: &[Version]) -> (Option<&Version>, i128) {
     let stamp = versions.last().map(|last| last.stamp);
     let all = || versions.iter().filter(|version| Some(version.stamp) == stamp);
@@ -29,8 +29,8 @@ fn latest(versions: &[Version]) -> (Option<&Version>, i128) {
     (all().rfind(|version| !version.adds), added)
 }
 
-/// Returns the versions of an element after an addition. Each coordinator changes only what it has written itself: the value, or
-/// a version of its own. So two that add at the same time do not take back what the other one has added.
+/// Returns an element's versions after an increment. Each coordinator changes only a version that it wrote itself, so concurrent increments
+/// do not overwrite each other.
 pub(super) fn added(
     versions: &[Version],
     by: i64,
@@ -57,19 +57,19 @@ pub(super) fn added(
         if kept.is_none() {
             return Err(NoSum::Full);
         }
-        // All homes have seen what is there. So the sum becomes a new value, a moment after the old one.
+        // All homes have seen these versions, so their sum becomes a new value, stamped just after the old one.
         let value = total.to_string().into();
         return Ok(Vec::from([Version { dot, stamp: Stamp(stamp.0 + 1), adds: false, value }]));
     }
     Ok(left)
 }
 
-/// Additions on two sides of a cut may exceed 64 bits together. Then readers get the nearest number that Redis can read.
+/// Increments on both sides of a network partition may together overflow 64 bits. Readers then get the nearest value that fits.
 fn near(number: i128) -> Bytes {
     (number.clamp(i64::MIN.into(), i64::MAX.into()) as i64).to_string().into()
 }
 
-/// The stamp of a number that began with an addition: any value that is set is newer.
+/// The stamp of a value that was created by an increment: any value that is set is newer.
 const BEGINNING: Stamp = Stamp(1);
 /// With more versions than this, no further coordinator can add to an element until all homes have seen it.
 const ADDED_MAX: usize = 256;

@@ -1,4 +1,4 @@
-//! What merging two copies of a stream takes beyond the rules of all collections.
+//! The merge rules that streams need beyond those of all collections.
 
 use super::Group;
 use super::names::{self, Section};
@@ -32,8 +32,8 @@ pub(super) fn is_contested(versions: &[Version]) -> bool {
     versions.windows(2).any(|pair| pair[0].value != pair[1].value)
 }
 
-/// Marks the entries that lie at or before a group's position in `merged`, and that neither side has delivered or skipped. Also drops
-/// what is left of destroyed groups. Looks only at the elements in which the sides differ.
+/// Marks the entries at or before a group's position in `merged` that neither side has delivered or skipped. Also drops what is left of
+/// destroyed groups. Visits only the elements in which the sides differ.
 pub(in crate::collection) fn mark_late_entries(sides: [&Elements; 2], merged: &mut Elements) {
     if !names::exist_in(merged) && !sides.into_iter().any(names::exist_in) {
         return;
@@ -60,7 +60,7 @@ pub(in crate::collection) fn mark_late_entries(sides: [&Elements; 2], merged: &m
                 id <= position && side.get(&entry) == merged.get(&entry) && !side.contains(&mark)
             };
             let is_late = id <= group.position && !sides.iter().zip(positions).any(is_done);
-            // A mark borrows the dot of its entry. The next merge decides on it here again, whatever the dot says.
+            // A mark borrows the dot of its entry. The next merge recomputes the mark here, regardless of that dot.
             let version = merged.versions_of(&entry).last().filter(|_| is_late);
             let version = version.map(|version| Version { value: Bytes::new(), ..*version });
             merged.put(&mark, version.into_iter().collect());

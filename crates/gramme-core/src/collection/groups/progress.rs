@@ -27,7 +27,7 @@ impl Group {
             self.position = self.position.max(id);
         }
         if !ids.is_empty() {
-            // The header keeps the last id at or beyond the position, even if the other side of a partition deletes the stream.
+            // The header keeps the last id at or beyond the position, even if the other side of a network partition deletes the stream.
             edits.extend([counters.header.put(), self.put()]);
         }
         // These edits also tell `RaceGuard` which entries the command has seen.
@@ -72,7 +72,7 @@ impl Counters {
         self.first_id.is_some_and(|first| first <= id) && self.header.max_deleted < id
     }
 
-    /// Returns how many entries with ids up to this one were ever added, if the counters tell.
+    /// Returns how many entries with ids up to this one were ever added, if the counters determine that.
     fn added_up_to(&self, id: Id) -> Option<u64> {
         let Header { last_id, removed, .. } = self.header;
         match self.first_id {

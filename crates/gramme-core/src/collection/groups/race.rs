@@ -1,5 +1,5 @@
-//! Keeps entries from being skipped when a write meets a stream that has more than its command has read. Locks do not hold up
-//! replication, so the other side of a network partition can arrive between the two.
+//! Prevents skipped entries when a stream changes between a command's read and its write. Locks do not block replication, so writes from
+//! the other side of a network partition can arrive in between.
 
 use super::Group;
 use super::names::{self, Section};
@@ -8,7 +8,7 @@ use crate::collection::{Edit, Elements, To};
 use alloc::collections::BTreeSet;
 use bytes::Bytes;
 
-/// Follows the edits of one write. If the stream is as the command has read it, the guard changes nothing.
+/// Tracks the edits of one write. If the stream is unchanged since the command read it, the guard does nothing.
 #[derive(Default)]
 pub(in crate::collection) struct RaceGuard {
     /// The marks of entries that a group has passed, and that no edit so far reports as delivered.
@@ -18,7 +18,7 @@ pub(in crate::collection) struct RaceGuard {
 }
 
 impl RaceGuard {
-    /// Looks at an edit before it is applied. Returns another one if that must take its place.
+    /// Checks an edit before it is applied, and returns a replacement if one is needed.
     pub(in crate::collection) fn check(&mut self, stream: &Elements, edit: &Edit) -> Option<Edit> {
         let is_reset = self.removed.take().is_some_and(|name| name == edit.name);
         match &edit.to {
