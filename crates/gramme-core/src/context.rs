@@ -1,9 +1,8 @@
-//! A context says what a client has seen of a key. The client gets it as an opaque token with an answer, and sends it
-//! with its next write. The write then replaces exactly what the client has seen (the paper, 4.1 and 4.4).
+//! A context identifies what a client has seen of a key. The client receives it as an opaque token in a response, and sends it with its
+//! next write. The write then replaces exactly what the client has seen (the paper, 4.1 and 4.4).
 //!
-//! A token is bound to its cluster (a 64-bit MAC under the cluster's secret) and to its key. A node refuses a token
-//! that is garbled, forged, or from another cluster or key. It never takes such a token for "empty", since that would
-//! turn an update into a blind write.
+//! A token is bound to its cluster (a 64-bit MAC under the cluster's secret) and to its key. A node refuses a token that is garbled,
+//! forged, or from another cluster or key. It never treats such a token as empty, since that would turn an update into a blind write.
 
 use crate::clock::Clock;
 use crate::codec::{BadBytes, Reader, Writer, read_clock, write_clock};
@@ -27,7 +26,7 @@ pub type Secret = [u8; 16];
 pub struct Context {
     /// The clock of the record that the client was shown, or as much of that clock as fits into a token.
     pub clock: Clock,
-    /// The replica that answered the read fastest. It should coordinate the write (the paper, 5).
+    /// The replica that replied fastest to the read. It should coordinate the write (the paper, 5).
     pub preferred: Option<NodeId>,
     /// The writes whose siblings the client was shown, so that coordinators recognise late retries of them.
     pub requests: Vec<Spent>,
@@ -89,7 +88,7 @@ impl Context {
         if body.first() != Some(&VERSION) {
             return Err(BadContext::Version);
         }
-        // The signatures are compared as two numbers, so that the time of the comparison tells nothing about them.
+        // The signatures are compared as integers, so that the comparison's timing reveals nothing about them.
         let signature = Reader::new(signature).u64().map_err(|_| BadContext::Garbled)?;
         if signature != mac(body, secret) {
             return Err(BadContext::Garbled);
@@ -102,11 +101,11 @@ impl Context {
 /// Why a node refused a token. The write that came with the token has changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadContext {
-    /// The text is no token, or was cut short, altered, or signed by another cluster.
+    /// The text is not a token, or was truncated, altered, or signed by another cluster.
     Garbled,
     /// The token has a format that this release does not know.
     Version,
-    /// The token is sound, but belongs to another key.
+    /// The token is valid, but belongs to another key.
     OtherKey,
 }
 
@@ -143,10 +142,9 @@ fn read_body(body: &[u8]) -> Result<(Context, u64), BadBytes> {
     Ok((Context { clock, preferred, requests }, of_key))
 }
 
-/// Returns the clock, cut down so that it fits into a token. A clock with too many runs keeps only those that hold the
-/// `needed` dots: the siblings that the client was shown, or its own write. A put with a smaller context replaces fewer
-/// siblings. The other siblings disappear when the record is joined with states that overwrote them. If nodes refused
-/// the token instead, nobody could ever write the key again.
+/// Returns the clock, trimmed to fit into a token. A clock with too many intervals keeps only those that contain the `needed` dots: the
+/// siblings that the client was shown, or its own write. A put with a smaller context replaces fewer siblings. The others disappear when
+/// the record is joined with states that overwrote them. If nodes refused the token instead, the key could never be written again.
 fn bounded(clock: &Clock, needed: impl IntoIterator<Item = Dot>) -> Clock {
     if clock.intervals().len() <= CONTEXT_INTERVALS_MAX {
         return clock.clone();

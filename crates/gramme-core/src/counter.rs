@@ -1,14 +1,14 @@
-//! Numbers that clients add to. Two nodes may add at the same time, for example while the network is cut. Afterwards
-//! readers see the sum of both, and each addition counts once (`docs/protocol.md#counters`).
+//! Counters as CRDTs. Two nodes may increment concurrently, for example during a network partition. Afterwards readers see the sum, and
+//! each increment counts once (`docs/protocol.md#counters`).
 //!
-//! The value of such a key is its text, as for every other key. In its metadata the sibling also keeps *runs*. A run is
-//! what one coordinator has added without a break, and how much of it a later SET or DEL has replaced. A sum alone would
-//! not do: it contains its past, so an addition beside a concurrent DEL would bring back what the DEL has removed.
+//! A counter's value is its decimal text, like any other string. The sibling's metadata also holds *runs*. A run is the sum of one
+//! coordinator's consecutive increments, and how much of it a later SET or DEL has replaced. A plain sum would not work: it includes its
+//! history, so an increment concurrent with a DEL would bring back what the DEL removed.
 //!
-//! * An addition replaces all siblings that its coordinator finds, keeps their runs, and continues the coordinator's
-//!   own. It also keeps the stamp of the value, as EXPIRE does, so that it hides no SET that it has not seen.
-//! * Every other write keeps the runs too, as replaced.
-//! * Readers take the value that was written last, and add what is new in the runs of its siblings.
+//! - An increment replaces all siblings that its coordinator finds, keeps their runs, and extends the coordinator's own. Like EXPIRE, it
+//!   keeps the value's stamp, so that it does not hide a SET that it has not seen.
+//! - Every other write keeps the runs too, marked as replaced.
+//! - Readers take the value that was written last, and add what is new in the runs of its siblings.
 
 use crate::codec::{BadBytes, Reader, Writer, seal, unseal};
 use crate::hlc::Stamp;
@@ -24,10 +24,10 @@ use core::fmt;
 /// What a write does to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Adds to the number. `first` is when it expires if it begins now. If `expiry` is `None`, the time to live of an
-    /// earlier number stays. If the client has named the addition, it may send it again: see [`counted`].
+    /// Increments the counter. `first` is the expiry if this write creates it. If `expiry` is `None`, an existing counter keeps its TTL. If
+    /// the client has named the increment with a request id, it may safely retry: see [`already_applied`].
     Add { by: i64, first: Expiry, expiry: Option<Expiry>, name: Option<RequestId> },
-    /// Changes only the time to live of the value with this stamp.
+    /// Changes only the TTL of the value with this stamp.
     Extend(Stamp, Expiry),
     /// Replaces the value: SET, DEL and all other writes.
     Replace,
@@ -36,15 +36,15 @@ pub enum Change {
 /// When a value expires, in milliseconds since 1970; 0 means never.
 pub type Expiry = u64;
 
-/// Why nobody can add to a key.
+/// Why an increment failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoSum {
     NoInteger,
     /// The sum would exceed 64 bits.
     Overflow,
-    /// So many coordinators have added to the key that its metadata has no room for another.
+    /// So many coordinators have incremented the key that its metadata is full.
     Full,
-    /// The key remembers so many named additions that it has no room for another.
+    /// The key already remembers the maximum number of named increments.
     Names,
 }
 
@@ -63,34 +63,34 @@ impl fmt::Display for NoSum {
     }
 }
 
-/// What one coordinator has added without a break. The dot of its first addition names it. An addition that its client has
-/// named is a run of its own, so that two attempts at two coordinators are one run.
+/// One coordinator's consecutive increments, identified by the dot of the first. A named increment is a run of its own, so that two
+/// attempts at two coordinators form one run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Run {
-    /// The last addition, and the sum of all so far.
+    /// The sequence number of the last increment, and the sum so far.
     n: u64,
     total: i64,
-    /// The last addition that a SET or DEL has seen, and the sum until then.
+    /// The last increment that a SET or DEL has replaced, and the sum up to it.
     taken_n: u64,
     taken: i64,
-    /// When a named addition was made, in seconds since 1970; 0 for other runs.
+    /// When a named increment was made, in seconds since 1970; 0 for other runs.
     named_s: u64,
 }
 
 impl Run {
-    /// Whether the client may still send this addition again.
+    /// Whether the client may still retry this increment.
     fn is_name(&self, now_ms: u64) -> bool {
         self.named_s > 0 && self.named_s * 1000 + SPENT_MS_MAX > now_ms
     }
 }
 
-/// What a sibling remembers of the additions to its key.
+/// What a sibling remembers about the increments of its key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Runs {
     all: BTreeMap<Dot, Run>,
-    /// Whether the number was made by additions alone. Then it goes with them if a DEL has seen them all.
+    /// Whether the counter was created by increments alone. If so, it disappears once a DEL has seen them all.
     alone: bool,
-    /// How often the time to live was changed. Of two siblings with one stamp, the greater number decides.
+    /// How often the TTL was changed. Between two siblings with the same stamp, the higher version decides the TTL.
     turn: u64,
 }
 
@@ -146,8 +146,8 @@ impl Runs {
         }
     }
 
-    /// Whether a run has additions that no SET or DEL has replaced. Each addition knows of all earlier ones of its coordinator.
-    /// So a SET or DEL that has replaced one has replaced those too, also in other runs.
+    /// Whether a run has increments that no SET or DEL has replaced. Each increment has seen all earlier ones of its coordinator, so a SET
+    /// or DEL that replaced it has replaced those too, even in other runs.
     fn is_live(&self, id: &Dot, run: &Run) -> bool {
         let of_coordinator = Dot::new(id.incarnation, 0)..=Dot::new(id.incarnation, u64::MAX);
         let others =
@@ -155,13 +155,13 @@ impl Runs {
         run.n > others.map(|(_, other)| other.taken_n).max().unwrap_or(run.taken_n)
     }
 
-    /// Returns what no SET or DEL has replaced.
+    /// Returns the sum of the increments that no SET or DEL has replaced.
     fn live(&self) -> i128 {
         let live = self.all.iter().filter(|(id, run)| self.is_live(id, run));
         live.map(|(_, run)| i128::from(run.total) - i128::from(run.taken)).sum()
     }
 
-    /// Drops the replaced runs of each coordinator that has begun a later one, which then says how much is replaced.
+    /// Drops a coordinator's replaced runs if it has begun a later one, which then records how much was replaced.
     fn fold(&mut self) {
         let ids: Vec<Dot> = self.all.iter().filter(|(_, run)| run.named_s == 0).map(|(id, _)| *id).collect();
         for pair in ids.windows(2).filter(|pair| pair[0].incarnation == pair[1].incarnation) {
@@ -177,8 +177,8 @@ impl Runs {
         }
     }
 
-    /// Adds to the run of the coordinator whose next dot this is, or begins one. It does not continue a run that was
-    /// replaced: after a DEL this home may have forgotten the run, and a late message may have brought back a part of it.
+    /// Adds to the run of the dot's coordinator, or begins one. It never continues a replaced run: after a DEL this home may have forgotten
+    /// the run, and a late message may have brought back part of it.
     fn add(&mut self, dot: Dot, by: i64) -> Result<(), NoSum> {
         let is_own = |(id, run): &(&Dot, &Run)| {
             id.incarnation == dot.incarnation && run.named_s == 0 && self.is_live(id, run)
@@ -193,7 +193,7 @@ impl Runs {
         if self.all.len() > RUNS_MAX { Err(NoSum::Full) } else { Ok(()) }
     }
 
-    /// Adds a run for one addition with a name.
+    /// Adds a run for one named increment.
     fn add_named(&mut self, name: RequestId, by: i64, now_ms: u64) -> Result<(), NoSum> {
         let run = Run { n: 1, total: by, named_s: now_ms / 1000 + 1, ..Run::default() };
         self.all.insert(id_of(name), run);
@@ -201,19 +201,19 @@ impl Runs {
         if names > NAMES_MAX || self.all.len() > RUNS_MAX { Err(NoSum::Names) } else { Ok(()) }
     }
 
-    /// Notes that a write replaces all that was added so far.
+    /// Marks all increments so far as replaced.
     fn take(&mut self) {
         self.all.values_mut().for_each(|run| (run.taken_n, run.taken) = (run.n, run.total));
     }
 
-    /// Drops the additions that no SET or DEL has replaced. A sibling that still has them brings them back.
+    /// Drops the increments that no SET or DEL has replaced. A sibling that still has them brings them back.
     fn forget_live(&mut self) {
         self.all.retain(|_, run| run.taken_n > 0);
         self.all.values_mut().for_each(|run| (run.n, run.total) = (run.taken_n, run.taken));
     }
 }
 
-/// What all siblings of a key say together.
+/// The merged state of all siblings of a key.
 #[derive(Debug)]
 struct Counter {
     value: Value,
@@ -227,7 +227,7 @@ struct Counter {
 enum Value {
     None,
     Number(i128),
-    /// Anything that is no whole number.
+    /// Anything that is not an integer.
     Other,
 }
 
@@ -257,7 +257,7 @@ impl Counter {
         runs.turn = expiry.0;
         let mut counter = Counter { value: Value::None, runs, stamp: last.stamp, expiry: expiry.1 };
         if counter.expiry > 0 && counter.expiry <= now_ms {
-            // What was added before has expired with the value.
+            // The earlier increments have expired with the value.
             counter.runs.take();
             (counter.runs.alone, counter.expiry) = (true, 0);
             counter.runs.turn += 1;
@@ -268,9 +268,8 @@ impl Counter {
         counter
     }
 
-    /// Forgets what was replaced, if there are more than `kept` runs. If that is not enough, the number becomes a new
-    /// start, a moment after the old one, and the next write forgets the runs. Names stay for as long as clients may repeat
-    /// an addition.
+    /// Drops replaced runs if there are more than `kept` runs. If that is not enough, the sum becomes a new base value, stamped just after
+    /// the old one, and the next write drops the runs. Named increments stay for as long as clients may retry them.
     fn tidy(&mut self, kept: usize, now_ms: u64) {
         let are_many = |runs: &Runs| runs.all.values().filter(|run| !run.is_name(now_ms)).count() > kept;
         if are_many(&self.runs) {
@@ -285,23 +284,23 @@ impl Counter {
     }
 }
 
-/// Whether a record remembers additions.
+/// Whether a record has counter runs.
 pub fn has_runs(record: &Record) -> bool {
     record.siblings().iter().any(|sibling| sibling.meta(NAME).is_some())
 }
 
-/// Whether a value is a whole number as Redis writes it, to which clients can add.
+/// Parses an integer in Redis's canonical form. Only such values can be incremented.
 pub fn whole(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let is_plain = text == b"0" || digits.first().is_some_and(|first| (b'1'..=b'9').contains(first));
     core::str::from_utf8(text).ok().filter(|_| is_plain)?.parse().ok()
 }
 
-/// Completes the sibling of a write in an `lww` bucket with what the record remembers of additions. Returns whether the
-/// write replaces all siblings of the record. Otherwise it replaces what its client has seen.
+/// Completes the sibling of a write in an `lww` bucket with the record's runs. Returns whether the write replaces all siblings of the
+/// record; otherwise it replaces what its client has seen.
 ///
-/// `kept` is how many runs the record may keep, or `None` if some home may not have seen all of it.
-/// The dot of the sibling must be the one under which the coordinator stores it.
+/// `kept` is how many runs the record may keep, or `None` if some home may not have seen all of it. The sibling must already have the dot
+/// under which the coordinator stores it.
 pub fn write(
     record: &Record,
     sibling: &mut Sibling,
@@ -334,7 +333,7 @@ pub fn write(
         }
         Change::Extend(stamp, expiry) => {
             if stamp != counter.stamp {
-                // Somebody has set the key meanwhile. The extended value stays hidden, but its runs count.
+                // The key has been set in the meantime. The extended value stays hidden, but its runs count.
                 keep(sibling, &counter.runs);
                 return Ok(false);
             }
@@ -351,15 +350,15 @@ pub fn write(
     Ok(true)
 }
 
-/// Completes the tombstone that replaces an expired value. Unlike a DEL it replaces no addition, because another home may have
-/// extended the time to live.
+/// Completes the tombstone that replaces an expired value. Unlike a DEL it replaces no increments, because another home may have extended
+/// the TTL.
 pub fn bury(record: &Record, tombstone: &mut Sibling) {
     let mut runs = Runs { all: Counter::of(record, 0).runs.all, ..Runs::default() };
     runs.forget_live();
     keep(tombstone, &runs);
 }
 
-/// Returns the present number if the record has this named addition already.
+/// Returns the current value if the record already has this named increment.
 pub fn counted(record: &Record, name: RequestId, now_ms: u64) -> Option<i64> {
     let counter = has_runs(record).then(|| Counter::of(record, now_ms))?;
     let is_there = counter.runs.all.contains_key(&id_of(name));
@@ -387,13 +386,13 @@ fn text_of(number: i128) -> Content {
     Content::Value(near(number).to_string().into_bytes().into())
 }
 
-/// Additions on two sides of a cut may exceed 64 bits together. Then readers get the nearest number that Redis can read.
+/// Increments on both sides of a network partition may together overflow 64 bits. Readers then get the nearest value that fits.
 fn near(number: i128) -> i64 {
     number.clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
-/// Makes a record that was read ready for clients: its last sibling has the number that all siblings make together, and
-/// no sibling shows its runs. Its dots stay, and so do its tag and its context. Nobody may store it.
+/// Prepares a record for clients: its latest sibling gets the merged value, and all runs are removed. The dots are unchanged, and so are
+/// the tag and context. The result must not be stored.
 pub fn show(record: &mut Record, now_ms: u64) {
     if !has_runs(record) {
         return;
@@ -403,7 +402,7 @@ pub fn show(record: &mut Record, now_ms: u64) {
     record.amend(|sibling| {
         sibling.set_meta(NAME, None);
         let Some(counter) = &merged else { return };
-        // A value with the same stamp would show in place of the tombstone.
+        // A value with the same stamp would win over the tombstone.
         let is_rival = sibling.stamp == counter.stamp && matches!(sibling.content, Content::Value(_));
         if Some(sibling.dot) == last || is_rival && counter.value == Value::None {
             set(sibling, counter.value, counter.stamp);
@@ -412,14 +411,14 @@ pub fn show(record: &mut Record, now_ms: u64) {
     });
 }
 
-/// Returns what several siblings with runs say together. `None` if there is only one, or a collection was written last.
+/// Merges several siblings with runs. `None` if there is only one, or a collection was written last.
 fn merged(record: &Record, now_ms: u64) -> Option<Counter> {
     let is_collection =
         || record.last_written().is_some_and(|last| matches!(last.content, Content::Elements(_)));
     (record.siblings().len() > 1 && has_runs(record) && !is_collection()).then(|| Counter::of(record, now_ms))
 }
 
-/// Whether readers of an `lww` bucket see a string or a number.
+/// Whether readers of an `lww` bucket see a string or a counter.
 pub(crate) fn shows_a_string(record: &Record, now_ms: u64) -> bool {
     match merged(record, now_ms) {
         Some(counter) => counter.value != Value::None,
@@ -432,17 +431,17 @@ pub fn expires_ms(record: &Record) -> Expiry {
     Counter::of(record, 0).expiry
 }
 
-/// The stamp of a number that began with an addition: any SET is newer.
+/// The stamp of a counter that was created by an increment: any SET is newer.
 const BEGINNING: Stamp = Stamp(1);
-/// The name of the metadata entry that has the runs. HTTP allows no such name, and no client is shown it.
+/// The name of the metadata entry that holds the runs. It is invalid in HTTP, and clients never see it.
 const NAME: &[u8] = b"\0runs";
 const VERSION: u8 = 1;
 /// The fewest bytes that a run can take.
 const RUN_BYTES_MIN: usize = 14;
-/// How many runs a record keeps once all homes have seen it. A key gets another run when its first home changes, and by
-/// the first addition after a SET or DEL.
+/// How many runs a record keeps once all homes have seen it. A key gains a run when its first home changes, and with the first increment
+/// after a SET or DEL.
 pub const RUNS_KEPT: usize = 16;
 /// With more runs than this, no further coordinator can add to a key until all homes have seen its record.
 const RUNS_MAX: usize = 256;
-/// Other additions have room for the rest.
+/// The limit on named increments, which leaves the rest of [`RUNS_MAX`] to other runs.
 const NAMES_MAX: usize = 200;

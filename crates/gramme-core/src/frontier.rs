@@ -22,7 +22,7 @@ use crate::limits::FRONTIER_ENTRIES_MAX;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// The frontier of one partition; see the module. Clones share their memory.
+/// The frontier of one partition. Clones share their memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontier {
     bases: Arc<[(Incarnation, u64)]>,
@@ -79,7 +79,7 @@ impl Frontier {
         dot.n <= self.base(dot.incarnation)
     }
 
-    /// Whether all homes have seen everything in a record's past.
+    /// Whether all homes have seen everything in a record's causal history.
     pub fn covers_clock(&self, clock: &Clock) -> bool {
         clock.intervals().iter().all(|run| run.hi <= self.base(run.incarnation))
     }
@@ -89,8 +89,7 @@ impl Frontier {
         Arc::ptr_eq(&self.bases, &other.bases) || other.bases.iter().all(|base| self.base(base.0) >= base.1)
     }
 
-    /// Returns the greater number of both for each incarnation. It keeps all entries of this frontier, and takes as
-    /// many new ones of `other` as there is room for.
+    /// Returns the pointwise maximum. It keeps all entries of this frontier, and adds as many new ones from `other` as fit.
     pub fn join(&self, other: &Frontier) -> Frontier {
         if self.reaches(other) {
             return self.clone();
@@ -102,7 +101,7 @@ impl Frontier {
         Frontier::from_bases(further.chain(new.take(room)))
     }
 
-    /// Returns the smaller number of both for each incarnation.
+    /// Returns the pointwise minimum.
     pub fn meet(&self, other: &Frontier) -> Frontier {
         let nearer = |&(incarnation, n): &(Incarnation, u64)| (incarnation, n.min(other.base(incarnation)));
         Frontier::from_bases(self.bases.iter().map(nearer))
@@ -170,10 +169,10 @@ mod tests {
         assert!(!many(0..max / 2).is_crowded() && many(0..max / 2 + 1).is_crowded());
         let old = many(max..2 * max - 1);
         let full = old.join(&many(0..max));
-        assert!(full.reaches(&old), "what a frontier has said it never takes back");
+        assert!(full.reaches(&old), "a frontier never moves back");
         assert_eq!((full.bases().len(), full.base(Incarnation(0))), (FRONTIER_ENTRIES_MAX, 3));
         assert_eq!(full.join(&many(0..2 * max)), full);
-        assert_eq!(full.join(&of(&[(max, 9)])).base(Incarnation(max)), 9, "those that it has go on");
+        assert_eq!(full.join(&of(&[(max, 9)])).base(Incarnation(max)), 9, "existing entries still advance");
         let mut w = Writer::new();
         write_frontier(&mut w, &many(0..4 * max));
         let read = read_frontier(&mut Reader::new(&w.into_bytes()));

@@ -1,6 +1,6 @@
-//! The state that all nodes of a cluster share, with no node in charge (the paper, 4.8): the layouts so far, the staged
-//! changes, what each node says of itself, the users, and which formats may be used. This module also finds out which
-//! entries each of two nodes lacks, without sending them all.
+//! The state that all nodes of a cluster share, with no node in charge (the paper, 4.8): the layouts so far, the staged changes, each
+//! node's facts, the users, and the format level. This module also finds out which entries each of two nodes lacks, without sending them
+//! all.
 //!
 //! The state is a set of [`Entry`]s, each under a [`Name`]. Of two entries under one name the greater wins: the later
 //! stamp, then the greater tie, then the greater bytes. So merging is commutative, associative and idempotent, whatever
@@ -11,8 +11,8 @@
 //! [`Gossip::sums`], a [`Gossip::listing`] of the parts whose sums differ, and the entries of the
 //! [`Gossip::difference`].
 //!
-//! This module does not judge what it merges. The caller must first check that the certificate of a layout is valid,
-//! and that the peer belongs to the cluster.
+//! This module does not validate what it merges. The caller must first check that a layout's certificate is valid, and that the peer
+//! belongs to the cluster.
 
 mod fact;
 pub mod level;
@@ -41,11 +41,11 @@ pub enum Name {
     Layout(Decree, LayoutHash),
     /// A staged change, under a key that the staging code chooses: at most [`STAGED_KEY_BYTES_MAX`] bytes.
     Staged(Bytes),
-    /// What a node says of itself.
+    /// A node's facts about itself.
     Node(NodeId),
-    /// How far a node has come with the layouts ([`crate::change`]).
+    /// A node's progress through ring changes ([`crate::change`]).
     Progress(NodeId),
-    /// The order that the cluster uses the formats of this [`level`]. Orders are never withdrawn.
+    /// Records that the cluster was raised to this format [`level`]. It is never withdrawn.
     Level(u32),
     /// A [`user`], by name.
     User(Bytes),
@@ -58,14 +58,14 @@ pub enum Name {
 pub struct Entry {
     /// When the entry was made, in the hybrid time of its node; 0 for layouts, which never change.
     pub stamp: Stamp,
-    /// Decides between equal stamps: the author of a staged change, or the random number that a node's process drew at
-    /// its start, for what the node says of itself.
+    /// Breaks ties between equal stamps: the author of a staged change or, in a node's entries about itself, the random number that its
+    /// process chose at startup.
     pub tie: u64,
     /// The content, which this module does not read.
     pub bytes: Bytes,
 }
 
-/// A line of a listing: names one version of an entry in 20 bytes.
+/// One line of a listing, which identifies a version of an entry in 20 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Line {
     /// The hash of the entry's name.
@@ -85,7 +85,7 @@ pub struct Difference {
     pub want: Vec<u64>,
 }
 
-/// The state that gossip reconciles; see the module.
+/// The state that gossip reconciles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gossip {
     entries: BTreeMap<Name, Entry>,
@@ -132,7 +132,7 @@ impl Gossip {
         self.get(name).map_or(now, |entry| now.max(Stamp(entry.stamp.0.saturating_add(1))))
     }
 
-    /// Whether an entry is news: it is greater than the known entry under its name, and within the limits.
+    /// Whether an entry is greater than the known entry under its name, and within the limits.
     pub fn is_news(&self, name: &Name, entry: &Entry) -> bool {
         is_within_limits(name, entry)
             && match self.get(name) {
@@ -141,7 +141,7 @@ impl Gossip {
             }
     }
 
-    /// Adds an entry if it is news, and returns whether it was.
+    /// Adds an entry if it is newer, and returns whether it was.
     pub fn merge_one(&mut self, name: &Name, entry: &Entry) -> bool {
         if !self.is_news(name, entry) {
             return false;
@@ -154,12 +154,12 @@ impl Gossip {
         self.entries.contains_key(name)
     }
 
-    /// Adds every entry of `other` that is news, and returns whether there was any.
+    /// Adds every newer entry of `other`, and returns whether there was any.
     pub fn merge(&mut self, other: &Gossip) -> bool {
         other.entries.iter().fold(false, |changed, (name, entry)| self.merge_one(name, entry) | changed)
     }
 
-    /// Drops an entry that is out of date, or that this node must make anew.
+    /// Drops an entry that is out of date, or that this node must recreate.
     pub fn forget(&mut self, name: &Name) {
         self.remove(name);
     }
@@ -268,7 +268,7 @@ impl Gossip {
 }
 
 impl Name {
-    /// Returns the features without which a node cannot read an entry under this name.
+    /// Returns the features that a node needs to read an entry under this name.
     pub fn wants(&self) -> u64 {
         match self {
             Name::Layout(..) | Name::Staged(_) | Name::Node(_) | Name::Progress(_) => 0,

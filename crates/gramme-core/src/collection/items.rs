@@ -1,10 +1,10 @@
-//! The names of a list's items. Their order is that of the list, and there is always a name between two others. Each ends with
-//! a number that its client has drawn, so items that two nodes put into the same place both stay.
+//! The element names of list items. They sort in list order, and there is always a name between two others. Each ends with a random number,
+//! so items that two nodes insert at the same position are both kept.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Returns the name of an item behind the last one.
+/// Returns a name that sorts after the last item.
 pub fn after(last: Option<&[u8]>, drawn: u64) -> Bytes {
     name(last.map_or(MIDDLE, |last| place_of(last).saturating_add(1)), drawn)
 }

@@ -1,8 +1,8 @@
-//! What the rows of elements hold for a record with large collections.
+//! How a record's large collections are stored, in one row per element.
 //!
-//! The siblings of a collection agree in nearly all elements. So they share the rows: that of a name has its versions in each large
-//! sibling, in the order of the record. The last entry also stands for all further siblings. A second sibling thus costs as much as it
-//! differs from the first, and so does each change of either.
+//! The siblings of a collection agree in nearly all elements, so they share the rows: an element's row holds its versions in each large
+//! sibling, in the record's order. The last entry also applies to all further siblings. A second sibling therefore costs only its
+//! differences from the first, and so does each change to either.
 
 use super::{Elements, Kind, Version};
 use crate::codec::BadBytes;
@@ -16,15 +16,15 @@ use siphasher::sip128::SipHasher24;
 /// The versions of one element in each large sibling.
 pub type Row = Vec<Vec<Version>>;
 
-/// Returns what stands for a long name in the key of its row: its beginning and its hash. `None` if the name stands there itself.
-/// Engines limit their keys, and may keep them all in memory.
+/// Shortens a long name for use in a row key, to a prefix and a hash. Returns `None` if the name is short enough. Engines limit the length
+/// of keys, and may keep them all in memory.
 pub fn shortened(name: &[u8]) -> Option<Vec<u8>> {
     let hash = || SipHasher24::new().hash(name).as_bytes();
     (name.len() > ELEMENT_ROW_NAME_BYTES_MAX).then(|| [&name[..ELEMENT_ROW_NAME_BYTES_MAX], &hash()].concat())
 }
 
-/// Calls `tell` for each row that may change if a record has the collections `after` in place of `before`: with its name and its new
-/// entries. A row without entries is gone.
+/// Calls `on_row` with the name and new entries of each row that may change when a record's collections go from `before` to `after`. A row
+/// without entries is to be deleted.
 pub fn changed(before: &[&Elements], after: &[&Elements], mut tell: impl FnMut(&Bytes, &[&[Version]])) {
     let none = Elements::new(Kind::Set);
     let mut names: Vec<&Bytes> = Vec::new();
@@ -45,7 +45,7 @@ pub fn changed(before: &[&Elements], after: &[&Elements], mut tell: impl FnMut(&
     }
 }
 
-/// Completes a record with summaries from all rows of its elements.
+/// Replaces a record's summaries with the elements from all its rows.
 pub fn filled(record: &Record, mut rows: Vec<(Bytes, Row)>) -> Result<Record, BadBytes> {
     rows.sort_by(|one, other| one.0.cmp(&other.0));
     let summaries: Vec<&Arc<Elements>> = record.summaries().map(|(_, summary)| summary).collect();
@@ -53,7 +53,7 @@ pub fn filled(record: &Record, mut rows: Vec<(Bytes, Row)>) -> Result<Record, Ba
     let entry = |row: &Row, at: usize| row.get(at).or(row.last()).cloned().unwrap_or_default();
     for (at, summary) in summaries.iter().enumerate() {
         let elements = match all.first().filter(|first| first.kind() == summary.kind()) {
-            // So the siblings share in memory, too, what they have in common.
+            // Cloning lets the siblings share their common elements in memory too.
             Some(first) => {
                 let mut elements = Elements::clone(first);
                 let differing = rows.iter().filter(|(_, row)| row.len() > 1);

@@ -1,4 +1,4 @@
-//! What a sibling of a collection has seen: the writes of each coordinator to the key. It stands in the metadata.
+//! The history of a collection's sibling: the writes to the key that it has seen, per coordinator. It is stored in the metadata.
 
 use super::Kind;
 use crate::clock::Clock;
@@ -9,9 +9,9 @@ use bytes::Bytes;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// `None` if the sibling is no collection, but was written over one.
+    /// `None` if the sibling is not a collection, but overwrote one.
     pub(super) kind: Option<Kind>,
-    /// How often the time to live was changed. Of two siblings the greater number decides.
+    /// How often the TTL was changed. Between two siblings, the higher version decides the TTL.
     pub(super) turn: u64,
     pub(super) writes: Clock,
 }
@@ -48,14 +48,14 @@ impl Seen {
         sibling.set_meta(NAME, Some(self.write()));
     }
 
-    /// Adds a write to what its coordinator has found. That has all earlier writes of the coordinator, if it has any of them. A
-    /// fallback that has handed its hint over finds none, and has then seen only the new write.
+    /// Adds a write to the history that its coordinator found. If that history has any of the coordinator's earlier writes, it has all of
+    /// them. A fallback that has handed off its hint finds none, and has then seen only the new write.
     pub(super) fn write_after(&mut self, dot: Dot) {
         let own = self.writes.last_of(dot.incarnation).map(|own| own.hi);
         self.writes.add(dot.incarnation, own.unwrap_or(dot.n.saturating_sub(1)), dot.n);
     }
 }
 
-/// The name of the metadata entry. HTTP allows no such name, and no client is shown it.
+/// The name of the metadata entry. It is invalid in HTTP, and clients never see it.
 pub(super) const NAME: &[u8] = b"\0seen";
 const VERSION: u8 = 1;

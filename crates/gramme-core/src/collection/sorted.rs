@@ -1,5 +1,5 @@
-//! A sorted map that knows positions and the checksums of ranges, and whose copies share what they have in common. A copy costs nothing, and a change of
-//! one replaces only the nodes above it. So old states of a large collection can stay while others read them.
+//! A persistent sorted map, with lookup by position and checksums of ranges. Clones are free and share their nodes, and a change copies
+//! only the path to the root. So readers can keep using old states of a large collection.
 //!
 //! It is a weight-balanced tree (Adams), with the balance that Hirai and Yamamoto proved ("Balancing weight-balanced trees",
 //! 2011).
@@ -24,7 +24,7 @@ struct Node<K, V> {
     value: V,
 }
 
-/// A value whose map adds up checksums.
+/// A value with a checksum, which the map sums over ranges.
 pub(super) trait Summed: Clone {
     fn checksum(&self) -> u64;
 }
@@ -121,7 +121,7 @@ impl<K, V> Sorted<K, V> {
 }
 
 impl<K: Ord + Clone, V: Summed> Sorted<K, V> {
-    /// Makes a map of entries that ascend.
+    /// Builds a map from entries sorted by key.
     pub(super) fn of(entries: Vec<(K, V)>) -> Self {
         debug_assert!(entries.windows(2).all(|pair| pair[0].0 < pair[1].0), "the entries must ascend");
         let count = entries.len();
@@ -172,7 +172,7 @@ impl<K: Ord + Clone, V: Summed> Sorted<K, V> {
         before
     }
 
-    /// Sets an entry, and returns the value that it had.
+    /// Inserts an entry, and returns the previous value.
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Some(node) = &mut self.0 else {
             *self = Sorted::next_of(&mut core::iter::once((key, value)), 1);
@@ -193,7 +193,7 @@ impl<K: Ord + Clone, V: Summed> Sorted<K, V> {
     where
         K: Borrow<Q>,
     {
-        // Without this look, a copy of the nodes above would be made for nothing.
+        // Check first, so that a missing key does not copy the path for nothing.
         self.get(key)?;
         self.remove_held(key)
     }
@@ -234,8 +234,8 @@ impl<K: Ord + Clone, V: Summed> Sorted<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone + PartialEq> Sorted<K, V> {
-    /// Returns each key whose value differs from the one in `other`, in order: with the value here, and the one there. Parts that
-    /// both share cost nothing.
+    /// Returns each key whose value differs from the one in `other`, in order, with its values in `self` and in `other`. Shared subtrees
+    /// are skipped.
     pub(super) fn differences<'t>(
         &'t self,
         other: &'t Self,
@@ -272,7 +272,7 @@ impl<K: Ord + Clone, V: Clone + PartialEq> Sorted<K, V> {
     }
 }
 
-/// What is left of a map while somebody goes through it: the next part comes last.
+/// The stack of an in-order traversal: the parts still to visit, with the next one last.
 struct Parts<'t, K, V>(Vec<Part<'t, K, V>>);
 
 enum Part<'t, K, V> {
@@ -317,7 +317,7 @@ impl<K: Ord + Clone, V: Summed> Node<K, V> {
         self.sum = self.left.sum().wrapping_add(self.right.sum()).wrapping_add(self.value.checksum());
     }
 
-    /// Counts the entries again after one side has changed by one, and turns the tree if that side has become too large.
+    /// Recounts after one side has changed by one entry, and rotates the tree if it has become unbalanced.
     fn balance(&mut self) {
         let (left, right) = (self.left.len() + 1, self.right.len() + 1);
         self.count();
@@ -328,7 +328,7 @@ impl<K: Ord + Clone, V: Summed> Node<K, V> {
         }
     }
 
-    /// Moves entries from the larger side to the other one.
+    /// Rebalances with a single or double rotation.
     fn turn(&mut self, from_left: bool) {
         let larger = if from_left { &mut self.left } else { &mut self.right };
         if let Some(next) = larger.0.as_mut().map(Arc::make_mut) {
@@ -345,7 +345,7 @@ impl<K: Ord + Clone, V: Summed> Node<K, V> {
         let larger = if from_left { &mut self.left } else { &mut self.right };
         let Some(mut taken) = larger.0.take() else { return };
         let next = Arc::make_mut(&mut taken);
-        // `next` gets the place of this node, and this node that of a child. Their memory stays where it is.
+        // Rotates by swapping contents: `next` moves up into this node, and this node's entry moves down. Nothing is reallocated.
         swap(&mut self.key, &mut next.key);
         swap(&mut self.value, &mut next.value);
         if from_left {
@@ -365,7 +365,7 @@ impl<K: Ord + Clone, V: Summed> Node<K, V> {
     }
 }
 
-/// How many times as heavy as the other one a side may be.
+/// The maximum ratio between the weights of a node's two sides.
 const RATIO: usize = 3;
 const TURN_TWICE: usize = 2;
 

@@ -1,4 +1,4 @@
-//! What a node tells the others about itself. Other nodes recognise a node only by its id: its address may change.
+//! The facts that a node gossips about itself. Other nodes identify it only by its id: its address may change.
 
 use super::{Entry, Name};
 use crate::codec::{BadBytes, Reader, Writer};
@@ -10,7 +10,7 @@ use alloc::string::{String, ToString};
 /// One node's facts. Only the node itself changes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFact {
-    /// The node's name, for people.
+    /// The node's human-readable name.
     pub name: String,
     /// The address for peers: `host:port`.
     pub address: String,

@@ -102,7 +102,7 @@ fn entries_of_the_other_side_are_delivered_though_they_lie_before_the_position()
     a.heal(&b);
     assert_eq!((a.unread(), a.group().lag(&a.stream())), ([2, 4, 6].into(), Some(3)));
     a.read("ann", 1);
-    // The other side writes once more before it hears of the merge.
+    // The other side writes once more before it learns of the merge.
     b.add([7]);
     a.heal(&b);
     assert_eq!(a.unread(), [4, 6, 7]);

@@ -51,7 +51,7 @@ proptest! {
                 Some(&value) => replayed.insert(*key, value),
                 None => replayed.remove(key),
             };
-            prop_assert!(replaced.as_ref() == old && old != new, "only what differs is told");
+            prop_assert!(replaced.as_ref() == old && old != new, "only differences are reported");
         }
         prop_assert_eq!(replayed, map);
     }
@@ -66,5 +66,5 @@ fn what_two_copies_share_is_not_looked_at() {
     let changed: Vec<_> = after.differences(&before).collect();
     assert_eq!(changed, [(&3, None, Some(&0)), (&70_000, Some(&1), Some(&0))]);
     let looked = allocation_counter::measure(|| _ = after.differences(&before).count());
-    assert!(looked.bytes_total < 10_000, "{} bytes for a list of what is left", looked.bytes_total);
+    assert!(looked.bytes_total < 10_000, "{} bytes for the traversal stack", looked.bytes_total);
 }
