@@ -1,13 +1,11 @@
-//! The bare committer: what durable commits cost on this disk with nothing in front of them. This is the
-//! yardstick for durable SETs of a whole cluster.
+//! Measures durable commits on this disk with only the committer in front of it. This is the baseline for a cluster's durable SETs.
 //!
 //! ```text
 //! cargo run --release -p gramme-storage --example committer -- --dir DIR [--writers 128] [--threads 1]
 //!     [--seconds 5 | --ops 100000] [--bytes 1024] [--keys 100000] [--read] [--engine fjall|log]
 //! ```
-//! Each writer commits one row at a random key, waits until it is durable, and goes on; `--read` lets it
-//! read the row first, as a replica that merges does. Writers are tasks of one single-threaded runtime per thread, like
-//! the shards of a server.
+//! Each writer commits one row at a random key, waits until it is durable, and repeats. With `--read` it reads the row first, like a
+//! replica that merges. Writers are tasks on one single-threaded runtime per thread, like a server's shards.
 
 use gramme_storage::fjall::{FjallEngine, FjallOptions, OpenError};
 use gramme_storage::log::{LogEngine, LogOptions};
@@ -156,7 +154,7 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Load, String> {
         }
         let value = args.next().ok_or_else(|| format!("{name} needs a value"))?;
         let number =
-            || value.parse::<u64>().ok().filter(|n| *n > 0).ok_or(format!("{name} {value} is no count"));
+            || value.parse::<u64>().ok().filter(|n| *n > 0).ok_or(format!("{name} {value} is not a positive integer"));
         match name.as_str() {
             "--dir" => load.dir = value,
             "--engine" if ["log", "fjall"].contains(&&*value) => load.log = value == "log",
@@ -166,13 +164,13 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Load, String> {
             "--ops" => (load.ops, load.seconds) = (number()?, 1 << 20),
             "--bytes" => load.bytes = number()? as usize,
             "--keys" => load.keys = number()?,
-            _ => return Err(format!("{name} is no option")),
+            _ => return Err(format!("{name} is not an option")),
         }
     }
     if load.dir.is_empty() { Err("--dir is missing".to_owned()) } else { Ok(load) }
 }
 
-/// Processor seconds of this process so far, user and system, from Linux; 0 elsewhere.
+/// This process's CPU seconds so far, user and system. Returns 0 except on Linux.
 fn cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let after_name = stat.rsplit(')').next().unwrap_or_default();
@@ -182,7 +180,7 @@ fn cpu_seconds() -> f64 {
     ticks.iter().sum::<f64>() / 100.0
 }
 
-/// Resident memory of this process, from Linux; 0 elsewhere.
+/// This process's resident memory. Returns 0 except on Linux.
 fn resident_kib(field: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find(|line| line.starts_with(field)).unwrap_or("0");

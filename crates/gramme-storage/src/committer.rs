@@ -1,9 +1,8 @@
-//! Group commit: one thread per database appends all batches that wait, issues one durable sync for all
-//! of them, and completes them together.
+//! Group commit: one thread per database appends all waiting batches, syncs once, and completes them together.
 //!
-//! Invariant: batches are appended in the order in which they were submitted, and a batch is completed only when a sync
-//! that began after its append has succeeded. After the first failed append or sync nothing is ever written again: the
-//! operating system may have dropped the very pages that failed, so a second sync that succeeds proves nothing.
+//! Invariant: batches are appended in submission order, and a batch completes only after a sync that started after its append has
+//! succeeded. After the first failed append or sync, nothing more is written: the operating system may have dropped the failed pages, so a
+//! later successful sync proves nothing.
 //!
 //! If a batch would exceed the [`Bounds`], the committer refuses it before it writes anything. It works with any
 //! database that implements [`Log`].
@@ -18,21 +17,20 @@ use tokio::sync::{oneshot, watch};
 
 /// What the committer writes to: a database's journal and tables.
 pub(crate) trait Log {
-    /// Returns how many of these bytes the disk has room for, its reserve included.
+    /// Returns how many of these bytes fit on the disk, counting its reserve.
     fn room(&mut self, bytes: usize) -> usize;
 
-    /// Whether the disk has room left only in its reserve.
+    /// Whether the only free disk space is the reserve.
     fn is_short_of_room(&mut self) -> bool;
 
-    /// Appends the changes of these batches, in order, as one unit that a crash keeps or loses whole.
+    /// Appends the changes of these batches in order, as one unit that is atomic in a crash.
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended>;
 
     /// Makes everything appended so far durable.
     fn sync(&mut self) -> Result<(), Fault>;
 
-    /// Does regular upkeep. The committer calls this about once a second, even if nothing is written. `is_idle` says
-    /// whether no batch waits now: while one does, long work must stop. Returns an error if the database has failed in the
-    /// background.
+    /// Does periodic maintenance. The committer calls this about once a second, even without writes. `is_idle` says whether the queue is
+    /// empty; long work must stop when it is not. Returns an error if the database has failed in the background.
     fn look_after(&mut self, is_idle: impl Fn() -> bool) -> Result<(), Fault>;
 
     /// Returns the bytes of the rows on disk. The committer calls this about once a second.
@@ -42,12 +40,12 @@ pub(crate) trait Log {
 /// Why a group was not appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NotAppended {
-    /// The disk had no room after all. The log is as it was.
+    /// The disk turned out to be full. The log is unchanged.
     NoRoom,
     Fault(Fault),
 }
 
-/// A failure after which nothing may be written to this store any more, in words for a person.
+/// A fatal failure, after which the store must not be written to. Carries a human-readable message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault(pub(crate) String);
 
@@ -82,7 +80,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Returns the figures of a store.
+    /// Returns the store's statistics.
     pub(crate) fn stats(&self) -> Stats {
         Stats {
             stored_bytes: self.stored_bytes.load(Relaxed),
@@ -104,7 +102,7 @@ struct Queue {
     /// Whether the committer's thread sleeps. Callers wake it only then, which saves a system call per batch while it
     /// works.
     is_idle: bool,
-    /// Why the committer takes no more batches.
+    /// Set once the committer accepts no more batches: the error to return.
     end: Option<EngineError>,
 }
 
@@ -161,22 +159,22 @@ impl Committer {
         async move { submitted?.await.unwrap_or_else(|_| Err(committer.end())) }
     }
 
-    /// Whether the disk had room only in its reserve when the committer last looked.
+    /// Whether only the reserve was free when the committer last checked.
     pub(crate) fn is_short_of_room(&self) -> bool {
         self.is_short_of_room.load(Relaxed)
     }
 
-    /// Looks whether the disk has room only in its reserve.
+    /// Checks whether the only free disk space is the reserve.
     pub(crate) fn look_for_room(&self, log: &mut impl Log) {
         self.is_short_of_room.store(log.is_short_of_room(), Relaxed);
     }
 
-    /// Returns the error for callers whose batch got no answer because the committer's thread has ended.
+    /// Returns the error for callers whose batch was never completed because the committer's thread has stopped.
     pub(crate) fn end(&self) -> EngineError {
         self.queue().end.clone().unwrap_or(EngineError::Closed)
     }
 
-    /// Resolves once a fault has ended the store, and returns the fault.
+    /// Resolves with the fault once the store has failed.
     pub(crate) fn failure(&self) -> impl Future<Output = String> + Send + 'static {
         let mut failed = self.failed.subscribe();
         async move {
@@ -197,8 +195,7 @@ impl Committer {
 
     /// Commits batches until the committer is closed. The one thread per database runs this.
     pub(crate) fn run(&self, log: &mut impl Log) {
-        // If the log panics, waiting callers get the error that the store takes no more writes, instead of waiting for
-        // ever.
+        // If the log panics, waiting callers get `Poisoned` instead of waiting forever.
         let _poison_on_panic = PoisonOnPanic(self);
         let mut looked_after: Option<Instant> = None;
         while let Some(group) = self.next_group() {
@@ -241,7 +238,7 @@ impl Committer {
         Ok(())
     }
 
-    /// Separates the batches for which the disk has room from those that must be refused.
+    /// Separates the batches that fit on the disk from those that must be refused.
     fn admit(&self, log: &mut impl Log, group: Vec<Waiting>) -> (Vec<Waiting>, Vec<Waiting>) {
         let bytes: usize = group.iter().map(|waiting| waiting.bytes).sum();
         let mut room = if bytes == 0 { 0 } else { log.room(bytes) };
@@ -260,8 +257,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Waits for batches, a second at most. Returns the next group, which may be empty, or `None` once the committer
-    /// is closed and nothing waits.
+    /// Waits up to a second for batches. Returns the next group, which may be empty, or `None` once the committer is closed and the queue
+    /// is empty.
     fn next_group(&self) -> Option<Vec<Waiting>> {
         let mut queue = self.queue();
         while queue.waiting.is_empty() {
@@ -291,7 +288,7 @@ impl Committer {
         Some(group)
     }
 
-    /// Ends the store with this fault: all waiting batches fail, and the committer refuses later ones.
+    /// Stops the store with this fault: all waiting batches fail, and later ones are refused.
     pub(crate) fn poison(&self, fault: &Fault) {
         let mut queue = self.queue();
         queue.end = Some(EngineError::Poisoned(fault.0.clone()));
@@ -303,7 +300,7 @@ impl Committer {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        // No code panics while it holds the lock; if it did, the queue would still be whole.
+        // No code panics while holding the lock, and even then the queue would be consistent.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -363,13 +360,12 @@ fn fail_all(group: impl IntoIterator<Item = Waiting>, fault: &Fault) {
 
 fn complete_all(group: impl IntoIterator<Item = Waiting>, result: &Result<(), EngineError>) {
     for waiting in group {
-        // Sending fails if the caller has dropped its future. The batch has been written nevertheless.
+        // Sending fails if the caller has dropped its future, which does not cancel the batch.
         let _ = waiting.done.send(result.clone());
     }
 }
 
-/// Bytes that are added to the size of each queued change, so that the bound also limits the memory for very many tiny
-/// rows.
+/// Added to the size of each queued change, so that the byte limit also bounds the memory of many tiny rows.
 const ROW_OVERHEAD_BYTES: usize = 64;
 /// The longest key: engines write its length in 16 bits.
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
@@ -377,7 +373,7 @@ const KEY_BYTES_MAX: usize = u16::MAX as usize;
 const VALUE_BYTES_MAX: usize = 1 << 30;
 /// How many sync durations are kept for a histogram that is read every few seconds.
 const RECENT_SYNCS_MAX: usize = 4096;
-/// How often the committer calls [`Log::look_after`].
+/// How often the committer calls [`Log::maintain`].
 const LOOK_AFTER_EVERY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

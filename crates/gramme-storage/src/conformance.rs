@@ -1,4 +1,4 @@
-//! Checks that every engine must pass. They run on any engine and on any executor.
+//! The conformance tests that every engine must pass. They run on any async executor.
 //!
 //! The checks are plain futures. The caller provides the engine and runs them, on tokio or in the simulator. A check
 //! that fails panics and says what it expected. The checks never sleep, and take all randomness from their seed. They
@@ -43,7 +43,7 @@ pub async fn check_order<E: Engine>(engine: &E) {
     assert_eq!(read, Ok(Some(Bytes::from_static(b"dropped"))), "a dropped future abandons nothing");
 }
 
-/// Of two changes of one key in one batch the later wins, whether it sets or removes.
+/// If a batch changes a key twice, the later change wins, whether it is a set or a remove.
 pub async fn check_last_change_of_a_batch_wins<E: Engine>(engine: &E) {
     let mut batch = Batch::new();
     batch.set(&b"\0\x01a"[..], &b"first"[..]);
@@ -58,7 +58,7 @@ pub async fn check_last_change_of_a_batch_wins<E: Engine>(engine: &E) {
     assert_eq!(engine.get(b"\0\x01c").await, Ok(Some(Bytes::from_static(b"second"))));
 }
 
-/// A page keeps to its bounds, always has its first row, and says whether more may follow.
+/// A page respects its limits, always includes its first row, and says whether more may follow.
 pub async fn check_page_bounds<E: Engine>(engine: &E) {
     let mut batch = Batch::new();
     for row in 0..10u8 {
@@ -78,8 +78,7 @@ pub async fn check_page_bounds<E: Engine>(engine: &E) {
     assert_eq!(page(10, 104).await, (2, true), "the row that crosses the bound is the last");
 }
 
-/// Scans are right for neighbouring prefixes, a prefix of all ones, a key that equals the prefix, and an `after`
-/// outside it.
+/// Scans are correct for adjacent prefixes, a prefix of all ones, a key that equals the prefix, and an `after` outside the prefix.
 pub async fn check_edge_keys<E: Engine>(engine: &E) {
     let keys: [&[u8]; 7] =
         [b"\0\xff", b"\0\xff\xff", b"\x01\0", b"\x01\0\0", b"\xff\xfe\xff", b"\xff\xff", b"\xff\xff\xff\xff"];

@@ -1,10 +1,10 @@
-//! Rewrites a store for another engine, in place.
+//! Converts a store to another engine, in place.
 //!
-//! The new files are written beside the old ones. Then the `FORMAT` file is replaced, which decides at once which of them
-//! count, and the old files are removed. If the process is killed before that, the store is as it was.
+//! The new files are written beside the old ones. Then the `FORMAT` file is replaced, which switches over atomically, and the old files are
+//! removed. If the process is killed before the switch, the store is unchanged.
 //!
-//! A damaged row stays damaged: its value becomes `LOST`, which no node can decode. If the row were left out, its node would
-//! take it for deleted.
+//! A damaged row stays damaged: its value becomes `LOST`, which no node can decode. If the row were omitted, its node would treat it as
+//! deleted.
 
 use crate::directory::{Kind, OpenError, refused, sync_directories, sync_directory, write_format};
 use crate::engine::{AnyEngine, Batch, Engine, EngineError, Scan};
@@ -18,12 +18,12 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Why a store was not rewritten. It is as it was.
+/// Why a conversion failed. The store is unchanged.
 #[derive(Debug)]
 pub enum ConvertError {
     /// There is no store that this program knows.
     Missing,
-    /// The store is of this engine already.
+    /// The store already uses this engine.
     Same(Kind),
     /// The old or the new store cannot be opened.
     Open(OpenError),
@@ -70,11 +70,11 @@ const LOST: &[u8] = &[];
 const NEW: &str = "new";
 const PAGE_ROWS: usize = 1000;
 const PAGE_BYTES: usize = 1 << 20;
-/// Pages that are written at the same time.
+/// How many pages are written concurrently.
 const PAGES_UNDER_WAY: usize = 8;
 
-/// Rewrites the store in this directory for the engine `to`. Calls `told` with the number of rows that are written. The disk
-/// must have room for both stores.
+/// Converts the store in this directory to the engine `to`. Calls `progress` with the number of rows written so far. The disk must have
+/// space for both stores.
 pub async fn convert(path: &Path, to: Kind, mut told: impl FnMut(u64)) -> Result<Converted, ConvertError> {
     let from = Kind::of(path).ok_or(ConvertError::Missing)?;
     if from == to {
@@ -82,7 +82,7 @@ pub async fn convert(path: &Path, to: Kind, mut told: impl FnMut(u64)) -> Result
     }
     let (new, database) = (path.join(NEW), path.join(to.database()));
     let old = Open::store(path, from)?;
-    // What an earlier call may have left when it was killed.
+    // Remove the leftovers of an interrupted conversion.
     remove(&new)?;
     remove(&database)?;
     let target = Open::store(&new, to)?;

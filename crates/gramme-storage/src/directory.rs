@@ -1,9 +1,7 @@
 //! The directory of a disk store. One process at a time may open it, and only if it holds a store of a known format.
 //!
-//! Two processes that write to one store destroy it, and so does a program that does not know the store's format.
-//! Therefore, before a process touches the database, it locks the directory and reads its `FORMAT` file, which must
-//! say, under a checksum, that a store of a known version lies beside it. If a check fails, the process leaves the
-//! directory exactly as it found it.
+//! A store is destroyed if two processes write to it, or if a program does not know its format. So before a process touches the database,
+//! it locks the directory and checks the version in the checksummed `FORMAT` file. If a check fails, the directory is left unchanged.
 //!
 //! ```text
 //! DIRECTORY/lock     empty; locked for as long as the store is open
@@ -26,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The newest version of a store's directory that this program knows.
 pub const FORMAT_VERSION: u32 = 2;
 
-/// The engine that wrote a directory. The version in the FORMAT file tells which.
+/// The engine that wrote a directory, as given by the version in its FORMAT file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// [`crate::fjall::FjallEngine`].
@@ -55,7 +53,7 @@ impl Kind {
         }
     }
 
-    /// The name of the directory that the engine's files lie in.
+    /// The name of the subdirectory with the engine's files.
     pub(crate) fn database(self) -> &'static str {
         match self {
             Kind::Fjall => "fjall",
@@ -127,7 +125,7 @@ impl fmt::Display for OpenError {
 
 impl std::error::Error for OpenError {}
 
-/// A store's directory, locked so that no other process can open it. Dropping this value removes the lock.
+/// A store's directory, locked against other processes until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
@@ -186,9 +184,9 @@ impl Directory {
         }
     }
 
-    /// Removes a database if a crash interrupted its creation. Such a database lacks its version marker, and fjall then
-    /// neither opens it nor creates it anew. Its `keyspaces` directory gets its first entry only after the marker is
-    /// durable. So if that directory is empty, nothing was ever stored.
+    /// Removes a database whose creation was interrupted by a crash. It lacks its version marker, and fjall would neither open nor recreate
+    /// it. Its `keyspaces` directory gets its first entry only after the marker is durable, so if that directory is empty, nothing was ever
+    /// stored.
     fn clear_half_created_database(&self) -> Result<(), OpenError> {
         let database = self.database_path();
         if !database.exists() || database.join("version").exists() {
@@ -208,8 +206,7 @@ impl Directory {
     }
 }
 
-/// Writes the FORMAT file of a store of this engine. Writes it under another name first, so that a crash leaves a whole file:
-/// the old one or the new one.
+/// Writes the FORMAT file for this engine. It renames a temporary file, so that a crash leaves either the old file or the new one.
 pub(crate) fn write_format(path: &Path, kind: Kind) -> io::Result<()> {
     let partial = path.join("FORMAT.tmp");
     let mut file = File::create(&partial)?;
@@ -245,8 +242,7 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), OpenError> {
     File::open(path).and_then(|directory| directory.sync_all()).map_err(|e| refused(path, &e))
 }
 
-/// Syncs every directory below this one, and this one. If a file is synced and its directory is not, a power cut may
-/// remove the file with all that was written to it.
+/// Syncs this directory and all below it. If a file is synced but its directory is not, a power failure may lose the whole file.
 #[cfg(feature = "fjall")]
 pub(crate) fn sync_directories(path: &Path) -> Result<(), OpenError> {
     for entry in fs::read_dir(path).map_err(|e| refused(path, &e))? {
@@ -258,8 +254,8 @@ pub(crate) fn sync_directories(path: &Path) -> Result<(), OpenError> {
     sync_directory(path)
 }
 
-/// Whether a write failed only because the disk has no room. Some file systems take new blocks even for what overwrites
-/// old ones: btrfs, ZFS, and all that have snapshots.
+/// Whether a write failed only because the disk is full. Even an overwrite can, on file systems that copy on write: btrfs, ZFS, and any
+/// with snapshots.
 pub(crate) fn lacks_room(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -1,10 +1,9 @@
 //! The interface between a node and its disk: rows of opaque bytes, ordered by key, written in atomic batches that
 //! are durable when their future resolves.
 //!
-//! Invariant: batches take effect in the order in which [`Engine::commit`] was *called*, each whole or not at all.
-//! After a crash the store has the first batches of that order and no others, and among them every batch whose future
-//! had resolved. (Batches whose prefixes differ in their first two bytes, the partition, may survive independently of
-//! each other.)
+//! Invariant: batches take effect atomically, in the order in which [`Engine::commit`] was *called*. After a crash the store has a prefix
+//! of that order, which includes every batch whose future had resolved. (Batches of different partitions may survive independently of each
+//! other.)
 //!
 //! An engine does not know what a key, a version or a replica is. It only knows that the first two bytes of every
 //! key, big-endian, name a partition.
@@ -16,14 +15,14 @@ use std::pin::Pin;
 
 /// The partition prefix of rows that belong to no partition but to the whole node.
 pub const NODE_ROWS: u16 = u16::MAX;
-/// The row by which an engine tells that it has lost rows and does not know their keys. An older state of such a row may show.
-/// The value is a number that differs from loss to loss.
+/// The row by which an engine reports that it has lost rows whose keys it does not know. Older versions of those rows may reappear. The
+/// value is a number that differs for each loss.
 pub const LOSS_ROW: [u8; 3] = [0xff, 0xff, 4];
 
 /// A list of row changes that take effect together or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// The changes in order. Of two changes of one key the later wins.
+    /// The changes in order. If a key is changed twice, the later change wins.
     pub changes: Vec<Change>,
 }
 
@@ -31,7 +30,7 @@ pub struct Batch {
 pub enum Change {
     /// Writes this value at this key, and replaces the old value if there is one.
     Set(Bytes, Bytes),
-    /// Removes the row. It is no error if there is none.
+    /// Removes the row, if it exists.
     Remove(Bytes),
 }
 
@@ -102,14 +101,13 @@ pub struct Page {
     pub rows: Vec<(Bytes, Bytes)>,
     /// Whether rows may follow the last one returned; always `false` for a page without rows.
     pub more: bool,
-    /// Whether some stored rows within the page could not be read. Then the page may lack rows, but those that it has
-    /// are right.
+    /// Whether some rows in the page's range could not be read. If so the page may be missing rows, but those that it has are correct.
     pub damaged: bool,
     /// The keys of the rows that could not be read, if the engine knows them.
     pub damaged_keys: Vec<Bytes>,
 }
 
-/// An engine's figures, for metrics and `gramme status`.
+/// An engine's statistics, for metrics and `gramme status`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Bytes of the stored rows, on disk or in memory. The files may be longer.
@@ -124,19 +122,18 @@ pub struct Stats {
     pub sync_nanos_max: u64,
 }
 
-/// Why an engine could not do what it was asked. A read error is never "not found".
+/// Why an engine operation failed. A read error is never reported as "not found".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineError {
     /// Stored bytes fail their checksum; the text says where.
     Corrupt(String),
     /// The operating system refused a read; nothing was changed.
     Io(String),
-    /// The disk has no space left, not even in the engine's reserve. The engine has not applied the batch, and still
-    /// answers reads.
+    /// The disk is full, including the engine's reserve. The batch was not applied. Reads still work.
     Full,
-    /// The node has too little memory for this. Nothing was changed; the text is a whole sentence for clients.
+    /// The node has too little memory. Nothing was changed. Carries a complete message for clients.
     OutOfMemory(String),
-    /// Too many requests wait for this engine. It has read or written nothing: try again later.
+    /// The engine's queue is full. Nothing was read or written: try again later.
     Busy,
     /// The engine cannot store such a row, and has written nothing; the text says why.
     Refused(String),
@@ -152,7 +149,7 @@ impl fmt::Display for EngineError {
         match self {
             EngineError::Corrupt(place) => write!(f, "stored bytes fail their checksum: {place}"),
             EngineError::Io(cause) => write!(f, "the disk refused a read: {cause}"),
-            // These texts reach clients, whose write may be at other nodes. So they do not say what was written.
+            // These texts reach clients, whose write may have reached other nodes, so they do not say whether it was applied.
             EngineError::Full => {
                 write!(f, "this node's disk has no space left: delete what you can spare, or make room on it")
             }
@@ -180,20 +177,19 @@ pub trait Engine: Clone + 'static {
         None
     }
 
-    /// Applies the batch after all batches committed before it, and resolves once it is durable. The *call* fixes the
-    /// order. The batch proceeds even if nobody polls the future or somebody drops it. Batches that wait together share
-    /// one durable sync. The engine keeps keys and values without copying them. A slice of a larger buffer would keep
-    /// the whole buffer in memory, so the caller must copy such a slice first.
+    /// Applies the batch after all earlier ones, and resolves once it is durable. The *call* fixes the order, and the batch proceeds even
+    /// if the future is dropped or never polled. Batches that wait together share one sync. The engine keeps keys and values without
+    /// copying them, so the caller must first copy any slice that would pin a larger buffer.
     fn commit(&self, batch: Batch) -> impl Future<Output = Result<(), EngineError>> + 'static;
 
     /// Returns one page of rows in key order; see [`Scan`].
     fn scan(&self, scan: Scan) -> impl Future<Output = Result<Page, EngineError>>;
 
-    /// Whether the disk is nearly full. The engine then takes batches out of a reserve, which is for what makes room:
-    /// callers should write nothing else. Never blocks, and may be a second old.
+    /// Whether the disk is nearly full. The engine then writes into a reserve, which callers should use only for writes that free space.
+    /// Never blocks, and may be a second out of date.
     fn is_short_of_room(&self) -> bool;
 
-    /// Returns figures for people; never blocks.
+    /// Returns the engine's statistics. Never blocks.
     fn stats(&self) -> Stats;
 }
 
@@ -205,7 +201,7 @@ pub trait AnyEngine {
     /// See [`Engine::get`].
     fn get<'a>(&'a self, key: &'a [u8]) -> Pending<'a, Option<Bytes>>;
 
-    /// See [`Engine::at_hand`].
+    /// See [`Engine::get_cached`].
     fn at_hand(&self, key: &[u8]) -> Option<Option<Bytes>>;
 
     /// See [`Engine::commit`].
@@ -214,7 +210,7 @@ pub trait AnyEngine {
     /// See [`Engine::scan`].
     fn scan(&self, scan: Scan) -> Pending<'_, Page>;
 
-    /// See [`Engine::is_short_of_room`].
+    /// See [`Engine::is_low_on_space`].
     fn is_short_of_room(&self) -> bool;
 }
 

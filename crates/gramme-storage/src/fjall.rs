@@ -1,13 +1,12 @@
-//! The disk engine: rows in one fjall database, larger than memory, crash-safe.
+//! The fjall engine: a crash-safe LSM tree on disk, for data sets larger than memory.
 //!
-//! One database per process, however many shards it runs; handles are clones and may move between
-//! threads. All writes go through the one committer thread, all reads through a small pool, so no call
-//! here ever waits for a disk on the caller's thread. All rows lie in one keyspace, because a keyspace
-//! per partition costs a second at first start and memory without end (`docs/storage.md` has the figures).
+//! There is one database per process, however many shards it runs. Handles are clones, and may move between threads. All writes go through
+//! the committer thread and all reads through a small pool, so no call waits for the disk on the caller's thread. All rows are in one
+//! keyspace, because a keyspace per partition costs a second at the first start and unbounded memory (measured in `docs/storage.md`).
 //!
-//! The engine keeps a reserve of free space: if a write or a background flush found the disk full, fjall would refuse all
-//! further writes. While only the reserve is left, callers should write nothing but what makes room
-//! ([`Engine::is_short_of_room`]). After a failed sync the engine refuses every write.
+//! The engine keeps a reserve of free space, because fjall refuses all further writes once a write or a background flush finds the disk
+//! full. While only the reserve is left, callers should make only writes that free space ([`Engine::is_low_on_space`]). After a failed sync
+//! the engine refuses every write.
 
 mod damage;
 pub(crate) mod journal;
@@ -47,16 +46,15 @@ pub struct FjallOptions {
     pub path: PathBuf,
     /// Bytes of table blocks kept in memory.
     pub cache_bytes: u64,
-    /// Bytes of rows that the database gathers in memory before it writes them out as a table. If it writes tables
-    /// slowly, up to six such amounts are in memory, each larger by up to what one sync covers. Then writes wait. This
-    /// value cannot change after the store has been created.
+    /// The size at which the memtable is flushed to a table. If flushes are slow, up to six memtables are in memory, each larger by up to
+    /// one commit group, and then writes stall. This value is fixed when the store is created.
     pub memtable_bytes: u64,
     /// Tables whose files stay open between reads, at least 10.
     pub open_tables_max: usize,
     /// Threads that read; each waits for at most one disk read at a time.
     pub read_threads: usize,
-    /// Free bytes that are kept for what makes room. At least three quarters of this reserve may be used: by removals,
-    /// and by merging tables for a while.
+    /// The free disk space reserved for work that frees space. Removals, and table compactions temporarily, may use at least three quarters
+    /// of it.
     pub reserve_bytes: u64,
     /// Bytes of batches that may wait for the committer.
     pub waiting_bytes_max: usize,
@@ -103,8 +101,7 @@ struct Store {
     running: Mutex<Option<Running>>,
 }
 
-/// What [`FjallEngine::close`] must end: first the threads, then the lock on the directory. After that another process
-/// may open the store.
+/// What [`FjallEngine::close`] must release: first the threads, then the directory lock. After that another process may open the store.
 struct Running {
     threads: Vec<JoinHandle<()>>,
     directory: Directory,
@@ -150,7 +147,7 @@ impl FjallEngine {
         store.start("gramme-commit", move || committer.run(&mut writer))?;
         store.start(MERGING_THREAD, move || {
             if let Err(fault) = merger.run() {
-                // A damaged table may be the cause, so the next start reads everything before it trusts the store.
+                // A damaged table may be the cause, so the next start verifies all rows before it trusts the store.
                 suspect(&path);
                 failed.poison(&fault);
             }
@@ -162,7 +159,7 @@ impl FjallEngine {
         Ok(FjallEngine { store: Arc::new(store) })
     }
 
-    /// Returns what the check of the journals found. If the check cut bytes off, the caller should log this.
+    /// Returns the result of the journal check. The caller should log it if a journal was truncated.
     pub fn journal_check(&self) -> JournalCheck {
         self.store.journal_check
     }
@@ -173,8 +170,8 @@ impl FjallEngine {
         self.store.committer.counts.take_sync_nanos()
     }
 
-    /// Resolves once a write or a sync has failed, and returns what failed. The store takes no further writes, and the
-    /// process should end. Never resolves for a store that is closed without a fault.
+    /// Resolves with the cause once a write or a sync has failed. The store accepts no further writes, and the process should exit. Never
+    /// resolves if the store is closed without a fault.
     pub fn failure(&self) -> impl Future<Output = String> + Send + 'static {
         self.store.committer.failure()
     }

@@ -1,5 +1,4 @@
-//! Tests the committer's order, groups, bounds and faults, with a list instead of a database, and without threads or a
-//! disk.
+//! Tests the committer's ordering, grouping, bounds and faults against a fake log, without threads or a disk.
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
@@ -11,7 +10,7 @@ struct List {
     synced: usize,
     fail_append_at: Option<usize>,
     fail_sync_at: Option<usize>,
-    /// The bytes that the disk has no room for.
+    /// How many bytes of each request do not fit on the disk.
     lacks: usize,
     is_short: bool,
     has_no_room_after_all: bool,

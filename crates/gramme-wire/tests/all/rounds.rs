@@ -1,4 +1,4 @@
-//! The messages by which nodes run Redis commands in rounds.
+//! Tests the encoding of the messages by which nodes run Redis commands in rounds.
 
 use crate::common::{commit, framed, golden, one_of_each_for_rounds, ran};
 use bytes::{Buf, Bytes};
