@@ -1,4 +1,4 @@
-//! The doors through which clients come: [`http`] and [`resp`], and the code that both share.
+//! The client-facing listeners, [`http`] and [`resp`], and the code that they share.
 
 pub(crate) mod http;
 pub(crate) mod resp;

@@ -1,10 +1,10 @@
-//! TLS between peers and for clients. Between peers it is mutual: both sides show a certificate that the cluster's
-//! authority has signed. Clients see the same certificate of the node, and need none. A node may have a second
-//! certificate, of a public authority, for clients that ask for a name in it.
+//! TLS for peers and clients. Peers use mutual TLS: both sides present a certificate signed by the cluster's CA. Clients get the same node
+//! certificate, and need none of their own. A node may also have a second certificate, from a public CA, for clients whose SNI name matches
+//! it.
 //!
-//! Programs that renew certificates replace the files while a node runs. New connections, in both directions, then use
-//! the new files, and existing connections go on. If the new files cannot be used yet, for example because a program is
-//! still writing one of them, the node goes on with the old ones.
+//! The files are reloaded when they are replaced at runtime. New connections in both directions then use the new files, and existing
+//! connections are unaffected. While the new files are unusable, for example because one is still being written, the node keeps using the
+//! old ones.
 
 mod clients;
 mod credentials;
@@ -26,16 +26,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// The TLS files of this node, and the credentials that it made of them. Clones share them.
+/// This node's TLS files, and the credentials loaded from them. Clones share both.
 #[derive(Clone)]
 pub(crate) struct Tls {
     files: Files,
     in_use: Arc<Mutex<Arc<Credentials>>>,
-    /// Why the files that are there now cannot be used, once the log has said so.
+    /// Why the files on disk are unusable, once that has been logged.
     unusable: Arc<Mutex<Option<String>>>,
     /// Whether clients on other machines must use TLS.
     is_required: Arc<AtomicBool>,
-    /// The certificate for clients alone, if there is one.
+    /// The separate certificate for clients, if any.
     second: Option<Arc<Tls>>,
 }
 
@@ -45,30 +45,30 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// How long a certificate is valid, in seconds.
+/// A certificate's validity period, in seconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Term {
-    /// When it ends, since 1970.
+    /// The expiry, as Unix time.
     pub(crate) ends: u64,
-    /// From its beginning to its end.
+    /// The length of the whole period.
     pub(crate) life: u64,
 }
 
-/// The results of earlier checks of the files, and what the log has said of them.
+/// What earlier checks of the files found, and what has been logged.
 #[derive(Debug, Default)]
 struct Watch {
     /// Why the files could not be used at the last check.
     unusable: Option<String>,
-    /// The last such reason that the log has given.
+    /// The last such reason that was logged.
     told: Option<String>,
-    /// The weight of the last concern that the log has given about the certificate in use.
+    /// The severity of the last concern logged for the certificate in use.
     weight: u8,
 }
 
-/// The results of one check of the files that the log should report.
+/// A result of checking the files that should be logged.
 #[derive(Debug, PartialEq, Eq)]
 enum News {
-    /// New files are in use. Their certificate ends at this time, in seconds since 1970.
+    /// New files are in use. Holds their certificate's expiry, as Unix time in seconds.
     Renewed(u64),
     /// The files have changed and cannot be used, for this reason.
     Unusable(String),
@@ -77,7 +77,7 @@ enum News {
 }
 
 impl Tls {
-    /// Reads the files. The error is a sentence about the file that is wrong.
+    /// Loads the files. The error is a sentence that names the invalid file.
     pub(crate) fn load(files: &TlsFiles) -> Result<Tls, String> {
         let second = Files::of_clients(files).map(|files| Tls::of(files, None)).transpose()?;
         Tls::of(Files::of_node(files), second.map(Arc::new))
@@ -89,7 +89,7 @@ impl Tls {
         Ok(Tls { files, in_use, unusable: Arc::default(), is_required: Arc::default(), second })
     }
 
-    /// Secures a connection that this node has opened to `host:port`. The peer's certificate must name the host.
+    /// Starts TLS on an outbound connection to `host:port`. The peer's certificate must be valid for the host.
     pub(crate) async fn connect(&self, address: &str, socket: TcpStream) -> io::Result<Secured> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -97,12 +97,12 @@ impl Tls {
         Ok(Secured(self.in_use().connector.connect(name, Socket(Some(socket))).await?.into()))
     }
 
-    /// Secures a connection that another node has opened.
+    /// Starts TLS on an inbound connection from another node.
     pub(crate) async fn accept(&self, socket: TcpStream) -> io::Result<Secured> {
         Ok(Secured(self.in_use().acceptor.accept(Socket(Some(socket))).await?.into()))
     }
 
-    /// Checks the files every few seconds for ever, and uses new ones.
+    /// Polls the files every few seconds, forever, and reloads them when they change.
     pub(crate) async fn follow_files(&self) {
         match &self.second {
             None => self.follow_own().await,
@@ -114,7 +114,7 @@ impl Tls {
         let mut watch = Watch::default();
         loop {
             let tls = self.clone();
-            // This runs on another thread, so that a file system that hangs blocks nobody.
+            // Runs on another thread, so that a hung file system does not block the event loop.
             let looked = tokio::task::spawn_blocking(move || {
                 let news = tls.look(&mut watch, now());
                 (watch, news)
@@ -126,8 +126,7 @@ impl Tls {
         }
     }
 
-    /// Returns the `certificate` part of the status: when the certificate ends, and what is wrong with it or with that
-    /// for clients, if anything is.
+    /// Returns the `certificate` section of the status: the expiry, and any problem with the node's or the clients' certificate.
     pub(crate) fn json(&self) -> Value {
         let now = now();
         let concerns = self.all().filter_map(|tls| tls.concern(now));
@@ -139,8 +138,7 @@ impl Tls {
         })
     }
 
-    /// Returns the time that is left to each certificate in use: first to that of the node, then to the one for clients,
-    /// if there is one.
+    /// Returns the validity of each certificate in use: the node's, then the one for clients, if any.
     pub(crate) fn terms(&self) -> Vec<Term> {
         let term = |tls: &Tls| {
             let credentials = tls.in_use();
@@ -149,7 +147,7 @@ impl Tls {
         self.all().map(term).collect()
     }
 
-    /// Returns a sentence about what is wrong with the certificates, or will be soon.
+    /// Describes current or imminent problems with the certificates.
     pub(crate) fn warning(&self) -> Option<String> {
         let concerns = self.all().filter_map(|tls| tls.in_use().concern(now()));
         let sentences: Vec<String> = concerns.map(|concern| concern.to_string()).collect();
@@ -164,8 +162,8 @@ impl Tls {
         self.in_use.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns what an operator should know of the certificate in use, or of files that cannot take its place. Nothing is
-    /// worse than a certificate that peers refuse already.
+    /// Returns the most important problem with the certificate in use, or with the files that should replace it. A certificate that peers
+    /// already reject takes priority.
     fn concern(&self, now: u64) -> Option<Concern> {
         let credentials = self.in_use();
         let concern = credentials.concern(now);
@@ -178,8 +176,8 @@ impl Tls {
         }
     }
 
-    /// Uses the files if they have changed and are sound. The log reports a fault only after two checks in a row have
-    /// found it, since programs replace one file after the other.
+    /// Reloads the files if they have changed and are valid. An error is logged only after two consecutive checks find it, since renewal
+    /// tools replace the files one at a time.
     fn look(&self, watch: &mut Watch, now: u64) -> Vec<News> {
         let mut news = Vec::new();
         match self.renewed(now) {
@@ -205,8 +203,7 @@ impl Tls {
         news
     }
 
-    /// Returns new credentials if the files have changed. It is an error if peers would refuse them, unless peers
-    /// refuse the old ones as well.
+    /// Returns new credentials if the files have changed. Fails if peers would reject them, unless they reject the old ones too.
     fn renewed(&self, now: u64) -> Result<Option<Credentials>, String> {
         let contents = Contents::read(&self.files)?;
         let old = self.in_use();

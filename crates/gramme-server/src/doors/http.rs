@@ -1,8 +1,7 @@
-//! The HTTP door. `docs/http.md` describes it for its users.
+//! The HTTP door. `docs/http.md` is its user documentation.
 //!
-//! A connection stays on one shard's thread. Its requests go to the shards that own their keys. Every error is
-//! `application/problem+json`. The door never ignores what it does not know: it refuses unknown paths, parameters and
-//! `Gramme-` headers.
+//! A connection stays on one shard's thread, and its requests go to the shards that own their keys. Every error is
+//! `application/problem+json`. Unknown paths, parameters and `Gramme-` headers are rejected, never ignored.
 
 pub(crate) mod admin;
 mod admit;
@@ -55,7 +54,7 @@ enum Answered {
     Failed(Outcome),
 }
 
-/// What the handlers of routes can ask for with `State`.
+/// What route handlers can extract with `State`.
 #[derive(Clone)]
 struct RouterState {
     service: Arc<Service>,
@@ -74,7 +73,7 @@ impl FromRef<RouterState> for Arc<Overview> {
     }
 }
 
-/// Makes the router, which has all [`routes`] of this door.
+/// Builds the router from [`routes`].
 pub(crate) fn router(service: Arc<Service>, overview: Arc<Overview>) -> Router {
     let add = |router: Router<RouterState>, route: &'static routes::Route| {
         let handler = (route.handler)();
@@ -92,8 +91,8 @@ pub(crate) fn router(service: Arc<Service>, overview: Arc<Overview>) -> Router {
         .with_state(RouterState { service: service.clone(), overview })
 }
 
-/// Serves one client until it hangs up, or until this node drains and has answered the client's request. A client that
-/// must use TLS and does not gets answers to health checks only.
+/// Serves one client until it disconnects, or until this node drains and the current request is done. A plaintext client that must use TLS
+/// can only make health checks.
 pub(crate) async fn serve(
     service: Arc<Service>,
     router: Router,
@@ -123,8 +122,8 @@ pub(crate) async fn serve(
                 Ok(answered) => answered.await.unwrap_or_else(|never: Infallible| match never {}),
                 Err(problem) => problem.into_response(),
             };
-            // Forbids caching by default. A cache would return an old value with its old context, even to a request
-            // with other headers.
+            // Forbid caching by default. A cache would return a stale value with its stale context, even for a request with different
+            // headers.
             response.headers_mut().entry(header::CACHE_CONTROL).or_insert(NO_STORE);
             if in_browser {
                 browsers::show(&mut response);
@@ -162,13 +161,13 @@ pub(crate) async fn serve(
     drop(permit);
 }
 
-/// Returns the answer for a client that finds the door full.
+/// Returns the response for a client that exceeds the connection limit.
 pub(crate) fn too_many_clients() -> Vec<u8> {
     Problem::too_many_clients().farewell()
 }
 
-/// Returns the whole answer to a client that connects while the store opens. The process is alive, and says so to those
-/// who ask for that.
+/// Returns the raw response for a client that connects while the store is opening. Liveness checks succeed, and everything else gets an
+/// error.
 pub(crate) fn while_opening(request: &[u8]) -> Vec<u8> {
     if request.starts_with(b"GET /livez") || request.starts_with(b"HEAD /livez") {
         return b"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nconnection: close\r\ncontent-length: 3\r\n\r\nok\n".to_vec();
@@ -176,8 +175,8 @@ pub(crate) fn while_opening(request: &[u8]) -> Vec<u8> {
     Problem::opening().farewell()
 }
 
-/// Returns whether a path is a health check. Balancers and supervisors ask for these without a token and without TLS:
-/// the answers say nothing secret.
+/// Returns whether a path is a health check. Load balancers and supervisors may request these without a token or TLS, as the responses
+/// reveal nothing secret.
 fn is_health_check(path: &str) -> bool {
     matches!(path, "/livez" | "/readyz")
 }
@@ -205,7 +204,7 @@ fn answer_of(response: &Response<Body>) -> RequestResult {
     }
 }
 
-/// Returns the problem that explains why a call was not answered as expected.
+/// Converts an unexpected response from a shard into a problem.
 fn failed(response: request::Response) -> Problem {
     match response {
         request::Response::Declined(why) => Problem::refused(StatusCode::CONFLICT, "declined", why),
@@ -221,7 +220,7 @@ impl IntoResponse for Problem {
     }
 }
 
-/// The default for all answers: no cache may keep them.
+/// The default `Cache-Control` of all responses.
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! TLS for clients at the HTTP door and the Redis door. Secured and plain connections come to the same port, and the
-//! first byte that a client sends tells them apart: neither HTTP nor the Redis protocol can begin with [`HANDSHAKE`].
+//! TLS for clients of the HTTP and Redis doors. TLS and plaintext share a port, and the client's first byte distinguishes them: neither
+//! HTTP nor RESP can begin with [`HANDSHAKE`].
 //!
-//! The shard that serves a client also does its handshake. So a client that never finishes it holds up nobody, and
-//! costs a place and its time, as a plain client does that stops in the middle of a request.
+//! The handshake runs on the shard that serves the client. A client that never finishes it therefore blocks nobody. It only occupies a
+//! connection slot until the timeout, like a plaintext client that stalls mid-request.
 
 use super::Tls;
 use crate::config::settings::ClientTls;
@@ -27,31 +27,29 @@ use tokio_rustls::server::TlsStream;
 pub(crate) enum Begun {
     /// The door can serve the client.
     Stream(ClientStream),
-    /// The client is on another machine and does not use TLS, although it must.
+    /// The client is on another machine and uses plaintext, although TLS is required.
     Forbidden(TcpStream),
 }
 
 impl Tls {
-    /// Returns what the doors need to take clients with TLS, or `None` if they take plain connections only.
+    /// Returns what the doors need to accept TLS clients, or `None` if they accept only plaintext.
     pub(crate) fn for_clients(&self, clients: ClientTls) -> Option<Arc<Tls>> {
         self.is_required.store(clients == ClientTls::Required, Relaxed);
         (clients != ClientTls::Off).then(|| Arc::new(self.clone()))
     }
 
-    /// Returns whether clients on other machines must use TLS. This node then uses it too when it asks other nodes
-    /// through their HTTP doors.
+    /// Returns whether clients on other machines must use TLS. If so, this node also requires it when it queries other nodes' HTTP doors.
     pub(crate) fn is_required(&self) -> bool {
         self.is_required.load(Relaxed)
     }
 
-    /// Waits for the first byte of a client. If it begins a handshake, does the handshake, for which the client has a
-    /// limited time.
+    /// Waits for the client's first byte. If it starts a TLS handshake, completes the handshake within a timeout.
     pub(crate) async fn begin(&self, socket: TcpStream) -> io::Result<Begun> {
         let mut first = [0];
-        // Reads nothing, so that the door gets everything that the client sends.
+        // Peek, so that the door still receives every byte.
         let sent = socket.peek(&mut first).await?;
         if sent > 0 && first[0] == HANDSHAKE {
-            // Boxed, so that plain connections do not carry its size.
+            // Boxed, so that plaintext connections do not pay for its size.
             let handshake = Box::pin(self.greet(socket));
             let secured = timeout(Duration::from_millis(SILENT_MS), handshake).await??;
             return Ok(Begun::Stream(ClientStream::Secured(Box::new(secured))));
@@ -60,7 +58,7 @@ impl Tls {
         Ok(if may_be_plain { Begun::Stream(socket.into()) } else { Begun::Forbidden(socket) })
     }
 
-    /// Does the handshake with the certificate that the client can check.
+    /// Performs the handshake with the certificate that the client can verify.
     async fn greet(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let Some(second) = &self.second else { return self.in_use().clients.accept(socket).await };
         let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
@@ -103,13 +101,13 @@ impl ClientStream {
         ready.is_some_and(|ready| ready.map_or(true, |ready| ready.is_read_closed()))
     }
 
-    /// Resolves when the connection has failed, as it does when data reaches a socket that the client has closed.
+    /// Resolves when the connection fails, for example when data is sent to a socket that the client has closed.
     pub(crate) async fn reset(&self) {
         // An error means the same.
         let _ = self.socket().ready(Interest::ERROR).await;
     }
 
-    /// Ends a connection properly. A client that uses TLS takes a connection that only breaks off for an attack.
+    /// Closes the connection cleanly. A TLS client treats an abrupt close as a truncation attack.
     pub(crate) async fn end(mut self) {
         if let ClientStream::Secured(secured) = &mut self {
             // Ignores an error: the client may have disconnected.
@@ -171,12 +169,12 @@ impl AsyncWrite for ClientStream {
     }
 }
 
-/// Returns whether a node is asking, or a client that trusts only the cluster's own authority.
+/// Returns whether the client is a node, or otherwise trusts only the cluster's own CA.
 fn wants_own_authority(hello: &ClientHello<'_>) -> bool {
     hello.alpn().is_some_and(|mut offered| offered.any(|name| name == OWN_AUTHORITY))
 }
 
 /// The first byte of a TLS handshake (RFC 8446, 5.1).
 pub(crate) const HANDSHAKE: u8 = 0x16;
-/// How long the end of a secured connection may take.
+/// The timeout for a TLS shutdown.
 const FAREWELL: Duration = Duration::from_secs(1);

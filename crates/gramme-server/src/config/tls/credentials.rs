@@ -1,10 +1,8 @@
-//! The certificate that a node shows to its peers, the authority that it trusts, and how long the certificate is valid.
-//! All come from three files. A second certificate, for clients alone, is read and judged in the same way, but any
-//! authority may have signed it.
+//! Loads a node's certificate, private key and trusted CA from three files, and checks the certificate's validity. The separate certificate
+//! for clients is loaded and checked the same way, except that any CA may have signed it.
 //!
-//! The node judges its certificate with the verifier that peers use. The verifier checks the time first, then the
-//! purpose, and last who signed the certificate. So the node learns when the certificate ends by asking the verifier
-//! whether it is valid after the year 9999.
+//! The node checks its certificate with the same verifier that peers use. That verifier checks the time first, then the purpose, and the
+//! signature last. So the node finds the expiry by verifying the certificate at a time after the year 9999.
 
 use crate::config::settings::{ClientFiles, TlsFiles};
 use crate::text::figures::span;
@@ -26,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// Who sees a certificate.
+/// Who a certificate is presented to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Audience {
     /// Other nodes, and clients.
@@ -49,7 +47,7 @@ impl Files {
         Files { audience: Audience::Nodes, cert, key, ca }
     }
 
-    /// Returns the files of the certificate for clients alone, if there is one.
+    /// Returns the files of the separate certificate for clients, if any.
     pub(super) fn of_clients(files: &TlsFiles) -> Option<Files> {
         let ClientFiles { cert, key } = files.clients.clone()?;
         Some(Files { audience: Audience::Clients, cert, key, ca: files.ca.clone() })
@@ -63,7 +61,7 @@ impl Files {
         }
     }
 
-    /// Returns the certificate as sentences name it.
+    /// Describes the certificate for error messages.
     fn cert(&self) -> String {
         format!("{} {}", self.settings().0, self.cert.display())
     }
@@ -87,7 +85,7 @@ pub(super) struct Credentials {
     /// Accepts clients, which need no certificate.
     pub(super) clients: TlsAcceptor,
     pub(super) contents: Contents,
-    /// The certificate is valid from `from` until `until`, both in seconds since 1970.
+    /// The certificate is valid from `from` to `until`, both Unix times in seconds.
     from: u64,
     pub(super) until: u64,
     chain: Vec<CertificateDer<'static>>,
@@ -95,7 +93,7 @@ pub(super) struct Credentials {
     files: Files,
 }
 
-/// A fault of a certificate, now or soon, and what an operator should do.
+/// A current or imminent problem with a certificate, and its remedy.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Concern {
     pub(super) weight: u8,
@@ -104,8 +102,7 @@ pub(super) struct Concern {
 }
 
 impl Concern {
-    /// Makes the concern that the files have changed and cannot be used, while the certificate in use lasts until this
-    /// time.
+    /// Reports that the changed files are unusable, and that the certificate in use expires at `until`.
     pub(super) fn unusable(why: &str, until: u64) -> Concern {
         let until = time::iso(until.saturating_mul(1000));
         Concern {
@@ -117,7 +114,7 @@ impl Concern {
         }
     }
 
-    /// Returns whether peers refuse the certificate already.
+    /// Returns whether peers already reject the certificate.
     pub(super) fn is_over(&self) -> bool {
         self.weight == REFUSED
     }
@@ -142,7 +139,7 @@ impl Contents {
 }
 
 impl Credentials {
-    /// Makes credentials of the contents of the files. The error is a sentence about the file that is wrong.
+    /// Builds credentials from the files' contents. The error is a sentence that names the invalid file.
     pub(super) fn new(files: &Files, contents: Contents) -> Result<Credentials, String> {
         let chain = certificates(files.settings().0, &files.cert, &contents.cert)?;
         let key = PrivateKeyDer::from_pem_slice(&contents.key)
@@ -197,8 +194,8 @@ impl Credentials {
         })
     }
 
-    /// Returns why peers that trust the same authority refuse the certificate at this time, or `None` if they accept
-    /// it. Of a certificate for clients alone only the time is known: each client has authorities of its own.
+    /// Returns why peers that trust the same CA would reject the certificate at `now`, or `None` if they would accept it. For the clients'
+    /// certificate only the dates are checked, because each client has its own CAs.
     pub(super) fn fault(&self, now: u64) -> Option<String> {
         let cert = self.files.cert();
         if now > self.until {
@@ -219,7 +216,7 @@ impl Credentials {
         })
     }
 
-    /// Returns whether this is the certificate, in DER.
+    /// Returns whether `cert` (DER) is this certificate.
     #[cfg(test)]
     pub(super) fn is(&self, cert: &[u8]) -> bool {
         *self.chain[0] == *cert
@@ -233,12 +230,12 @@ impl Credentials {
         verify_server_name(&cert, &host).is_ok()
     }
 
-    /// Returns for how long the certificate is valid from its beginning to its end, in seconds.
+    /// Returns the length of the certificate's validity period, in seconds.
     pub(super) fn life(&self) -> u64 {
         self.until.saturating_sub(self.from)
     }
 
-    /// Returns what an operator should know of the certificate at this time.
+    /// Returns the problem with the certificate at `now`, if any.
     pub(super) fn concern(&self, now: u64) -> Option<Concern> {
         if let Some(what) = self.fault(now) {
             let remedy = match self.files.audience {
@@ -265,8 +262,8 @@ impl Credentials {
     }
 }
 
-/// Checks that a certificate may be used both as a client's and as a server's: a node is a server to some of its peers
-/// and a client to others, always with the same certificate. One for clients alone is only a server's.
+/// Checks that the certificate allows both client and server authentication, because a node uses it in both roles with its peers. The
+/// separate certificate for clients needs only server authentication.
 fn check_purpose(
     files: &Files,
     cert: &CertificateDer<'static>,
@@ -340,9 +337,9 @@ fn certificates(key: &str, path: &Path, bytes: &[u8]) -> Result<Vec<CertificateD
 /// The first second after the year 9999. No certificate is valid then.
 const END_OF_TIME: u64 = 253_402_300_799 + 1;
 const DAY: u64 = 24 * 60 * 60;
-/// The log warns this many seconds before a certificate ends, or later if the certificate lives for a short time only.
+/// The first expiry warning is logged this many seconds ahead, or later for a short-lived certificate.
 const SOON: u64 = 14 * DAY;
-/// The log warns again this many seconds before the end.
+/// The second expiry warning is logged this many seconds ahead.
 const VERY_SOON: u64 = 2 * DAY;
-/// The weight of a certificate that peers refuse.
+/// The severity of a certificate that peers reject.
 const REFUSED: u8 = 3;

@@ -1,5 +1,5 @@
-//! A secured connection that one thread can hand to another. A socket belongs to the event loop of one thread, so the
-//! first thread takes it out of the TLS stream, and the second puts it in again.
+//! A TLS connection that can move between threads. A socket is registered with one thread's event loop, so the sending thread takes it out
+//! of the TLS stream, and the receiving thread puts it back.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio_rustls::TlsStream;
 pub(crate) struct Secured(pub(super) TlsStream<Socket>);
 
 impl Secured {
-    /// Takes the socket out, so that another thread can put it in again. Until then nobody can read or write.
+    /// Takes the socket out, so that another thread can put it back. Reads and writes fail until then.
     pub(crate) fn take_socket(&mut self) -> io::Result<std::net::TcpStream> {
         self.0.get_mut().0.0.take().ok_or_else(is_out)?.into_std()
     }
@@ -59,7 +59,7 @@ impl AsyncWrite for Secured {
     }
 }
 
-/// The socket under a secured connection. It is `None` on the way to another thread.
+/// The socket under a TLS connection. It is `None` while the connection moves between threads.
 #[derive(Debug)]
 pub(super) struct Socket(pub(super) Option<TcpStream>);
 

@@ -4,7 +4,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsa
 use std::path::Path;
 
 const DAY: u64 = 24 * 60 * 60;
-/// The first of January 2030, on which the certificates of these tests begin.
+/// 1 January 2030, when the certificates in these tests become valid.
 const BEGIN: u64 = 1_893_456_000;
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
@@ -22,7 +22,7 @@ struct Node {
 }
 
 impl Node {
-    /// Makes a node whose certificate lives for so many days.
+    /// Creates a node whose certificate is valid for `days` days.
     fn new(days: u64) -> Node {
         let node = Node { directory: tempfile::tempdir().unwrap(), authority: authority() };
         node.write("ca.pem", &node.authority.pem());
@@ -188,7 +188,7 @@ fn a_certificate_is_not_valid_yet_where_the_clock_is_behind() {
     assert!(tls.in_use().fault(BEGIN - 1).unwrap().contains("is valid from 2030-01-01T00:00:00"));
 }
 
-/// A connection whose client has sent this, and nothing else yet.
+/// Returns a connection whose client has sent only `bytes` so far.
 async fn begun_with(bytes: &[u8]) -> (TcpStream, TcpStream) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -196,7 +196,7 @@ async fn begun_with(bytes: &[u8]) -> (TcpStream, TcpStream) {
     (client, listener.accept().await.unwrap().0)
 }
 
-/// The clock is paused: it jumps to the next time limit whenever everybody waits.
+/// The clock is paused: it jumps to the next timeout whenever all tasks are idle.
 #[tokio::test(start_paused = true)]
 async fn a_handshake_that_never_ends_is_given_up() {
     let tls = Node::new(90).load().unwrap();
@@ -219,10 +219,10 @@ async fn plain_connections_go_on_from_this_machine_where_tls_is_required() {
     }
 }
 
-/// Returns the end of the certificate that a node shows a client, which asks for this host and offers these protocols.
+/// Returns the expiry of the certificate that a node presents to a client with this SNI name and these ALPN protocols.
 async fn shown(tls: &Tls, host: &str, offers: &[&[u8]]) -> Option<u64> {
     use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-    /// Takes any certificate, and remembers it.
+    /// Accepts any certificate, and records it.
     #[derive(Debug)]
     struct Any(Mutex<Vec<u8>>);
     impl ServerCertVerifier for Any {

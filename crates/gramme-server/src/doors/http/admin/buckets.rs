@@ -1,4 +1,4 @@
-//! Answers `/v1/buckets`: the settings of buckets, their names, and their removal.
+//! Handles `/v1/buckets`: bucket settings, names and removal.
 
 use crate::doors::http::failed;
 use crate::doors::http::input;
@@ -16,14 +16,14 @@ use gramme_node::request;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-/// Answers `GET /v1/buckets/{bucket}` with the settings that apply to the bucket.
+/// `GET /v1/buckets/{bucket}`: returns the bucket's effective settings.
 pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     let bucket = input::bucket_of(&parts.uri, PREFIX)?;
     input::query(&parts.uri, &[])?;
     Ok(Json(to_json(&bucket, &ask(&service, request::Request::Bucket(bucket.clone())).await?)))
 }
 
-/// Answers `GET /v1/buckets` with the buckets that have settings of their own.
+/// `GET /v1/buckets`: lists the buckets that have their own settings.
 pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     match service.ask(REQUEST_MS, request::Request::Buckets).await {
@@ -35,18 +35,17 @@ pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Re
     }
 }
 
-/// Answers `GET /v1/kv` with the names of all buckets.
+/// `GET /v1/kv`: lists the names of all buckets.
 pub(crate) async fn names(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     let buckets = buckets::buckets(&service).await?;
     Ok(Json(json!({ "buckets": buckets })))
 }
 
-/// Answers `POST /v1/buckets/{bucket}/remove`: deletes a bucket's keys and settings, a limited number of keys in each
-/// call.
+/// `POST /v1/buckets/{bucket}/remove`: deletes a bucket's keys and settings, a limited number of keys per call.
 ///
-/// The method is not `DELETE`, because a client may by mistake write a key such as `../../buckets/carts` into a path
-/// without encoding the key. If the client deleted that key, it would delete the bucket.
+/// The method is not `DELETE` because a client might put a key such as `../../buckets/carts` into a path without encoding it. Deleting that
+/// key would then delete the bucket.
 pub(crate) async fn remove(
     State(service): State<Arc<Service>>,
     Path(bucket): Path<String>,
@@ -61,7 +60,7 @@ pub(crate) async fn remove(
     Ok(Json(json!({ "deleted": removed.keys, "next": removed.next.map(|next| next.text()) })))
 }
 
-/// Answers `PUT /v1/buckets/{bucket}`: changes the options that the body names, and returns all options.
+/// `PUT /v1/buckets/{bucket}`: changes the options in the body, and returns all options.
 pub(crate) async fn put(
     State(service): State<Arc<Service>>,
     request: Request,

@@ -1,4 +1,4 @@
-//! Lists the large collections that change often. Their keys are data, so clients see only those that they may read.
+//! Lists the large collections that change often. Keys are user data, so a client sees only those that it may read.
 
 use crate::doors::http::admit;
 use crate::doors::http::data::output;
@@ -8,7 +8,7 @@ use gramme_core::gossip::user::Right;
 use gramme_node::request::BusyCollection;
 use serde_json::{Value, json};
 
-/// Returns the collections that this node tells of, for the client that sent these headers.
+/// Returns this node's busy collections, filtered by the permissions of the client that sent `headers`.
 pub(crate) async fn json(service: &Service, headers: &HeaderMap) -> Vec<Value> {
     let Some(who) = admit::who(service, headers) else { return Vec::new() };
     let statuses = service.statuses().await;

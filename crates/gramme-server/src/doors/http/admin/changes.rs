@@ -1,7 +1,7 @@
-//! Answers the requests about ring changes: the progress of a change (`/v1/cluster/layout`), the history, the staged
-//! changes, and the orders to commit or abort. [`plan`](super::plan) answers what a commit would do.
+//! Handles ring changes: their progress (`/v1/cluster/layout`), the history, staged changes, commit and abort. [`plan`](super::plan) shows
+//! what a commit would do.
 //!
-//! If the node declines an order, the answer is a 409 with the reason, and nothing has changed.
+//! If the node declines an operation, it responds with 409 and the reason, and nothing has changed.
 
 mod from_json;
 mod to_json;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 pub(crate) use to_json::{decree_json, settled_json};
 
-/// Answers `GET /v1/cluster/layout` with the ring as this node knows it.
+/// `GET /v1/cluster/layout`: returns this node's view of the ring.
 pub(crate) async fn layout(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -37,7 +37,7 @@ pub(super) async fn with_history(service: &Service) -> Result<(Value, Value), Pr
     Ok((to_json::ring_json(service.node(), &service.name, &status, names), to_json::history_json(&status)))
 }
 
-/// Answers `GET /v1/cluster/history` with all layouts, oldest first.
+/// `GET /v1/cluster/history`: returns all layouts, oldest first.
 pub(crate) async fn history(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -46,7 +46,7 @@ pub(crate) async fn history(
     Ok(Json(to_json::history_json(&ring(&service, request::Request::Ring).await?)))
 }
 
-/// Answers `POST /v1/cluster/staged`: stages a change, and returns the same as `/v1/cluster/layout`.
+/// `POST /v1/cluster/staged`: stages a change, and returns the same as `/v1/cluster/layout`.
 pub(crate) async fn stage(
     State(service): State<Arc<Service>>,
     request: Request,
@@ -57,7 +57,7 @@ pub(crate) async fn stage(
     ring_json(&service, request::Request::Stage(wanted)).await
 }
 
-/// Answers `DELETE /v1/cluster/staged`: discards all staged changes, and returns the same as `/v1/cluster/layout`.
+/// `DELETE /v1/cluster/staged`: discards all staged changes, and returns the same as `/v1/cluster/layout`.
 pub(crate) async fn unstage(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -66,7 +66,7 @@ pub(crate) async fn unstage(
     ring_json(&service, request::Request::Unstage).await
 }
 
-/// Answers `POST /v1/cluster/commit`: commits the plan that has this hash, and returns its layouts.
+/// `POST /v1/cluster/commit`: commits the plan with the given hash, and returns its layouts.
 pub(crate) async fn commit(
     State(service): State<Arc<Service>>,
     request: Request,
@@ -80,8 +80,7 @@ pub(crate) async fn commit(
     }
 }
 
-/// Answers `POST /v1/cluster/abort`: commits a return to the layout that nodes read by, and returns the same as
-/// `/v1/cluster/layout`.
+/// `POST /v1/cluster/abort`: commits a rollback to the layout that nodes currently read from, and returns the same as `/v1/cluster/layout`.
 pub(crate) async fn abort(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     ring_json(&service, request::Request::Abort).await
@@ -94,7 +93,7 @@ async fn ring_json(service: &Service, request: request::Request) -> Result<Json<
 }
 
 async fn ring(service: &Service, request: request::Request) -> Result<RingStatus, Problem> {
-    // A removed node that is declared lost is given up at once, by a vote.
+    // Declaring a removed node lost takes effect immediately, so it needs a vote.
     let is_vote = match &request {
         request::Request::Abort => true,
         request::Request::Stage(wanted) => matches!(wanted, request::Wanted::Leave { lost: true, .. }),
@@ -107,6 +106,6 @@ async fn ring(service: &Service, request: request::Request) -> Result<RingStatus
     }
 }
 
-/// How long a commit may take. It asks a majority of the members twice for each layout of a plan, and each of them
-/// syncs before it answers.
+/// The timeout of a commit. Each layout of a plan takes two round trips to a majority of the members, and each member syncs before it
+/// replies.
 const COMMIT_MS: u64 = 20_000;

@@ -1,11 +1,10 @@
-//! Reads the bodies of requests that change the ring. If a change does not take a field, the field is refused, never
-//! ignored.
+//! Parses the bodies of ring change requests. A field that does not apply to the change is rejected, never ignored.
 
 use crate::doors::http::problem::{Problem, unknown};
 use gramme_node::request::{Request, Wanted};
 use serde_json::{Map, Value};
 
-/// Reads the body of a change, such as `{"change": "join", "node": "n4"}`.
+/// Parses the body of a change, such as `{"change": "join", "node": "n4"}`.
 pub(super) fn change(object: Map<String, Value>) -> Result<Wanted, Problem> {
     let mut fields = Fields(object);
     let change = fields.word("change")?.unwrap_or_default();
@@ -33,7 +32,7 @@ pub(super) fn change(object: Map<String, Value>) -> Result<Wanted, Problem> {
     })
 }
 
-/// Reads the body of a commit, such as `{"hash": "..."}`.
+/// Parses the body of a commit, such as `{"hash": "..."}`.
 pub(super) fn commit(object: Map<String, Value>) -> Result<Request, Problem> {
     let mut fields = Fields(object);
     fields.only("a commit", &["hash", "force"])?;

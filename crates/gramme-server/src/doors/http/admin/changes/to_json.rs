@@ -1,4 +1,4 @@
-//! Writes ring changes as JSON, as docs/http-ring.md describes it.
+//! Renders ring changes as JSON, in the format of docs/http-ring.md.
 
 use super::super::names::Names;
 use gramme_core::change::{Progress, Step};
@@ -46,7 +46,7 @@ pub(super) fn history_json(status: &RingStatus) -> Value {
     json!({ "layouts": status.history.iter().map(item_json).collect::<Vec<_>>() })
 }
 
-/// Returns the layouts that a commit has made, in order.
+/// Returns the layouts that a commit created, in order.
 pub(super) fn committed_json(committed: &Committed) -> Value {
     json!({ "layouts": committed.layouts.iter().map(|layout| settled_json(*layout)).collect::<Vec<_>>() })
 }
