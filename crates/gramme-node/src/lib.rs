@@ -1,22 +1,21 @@
-//! The code of one node, in folders that are called rooms. A room imports only from those below it:
+//! The logic of one node, in layers. Each layer imports only from those below it:
 //!
 //! ```text
-//! front       opens a shard, and answers clients' calls and peers' messages
-//! ring        commits layouts and moves to them, and gossips about nodes and bucket settings
-//! heal        makes the copies of a partition complete and equal again, in the background
+//! front       opens a shard, and dispatches client calls and peer requests
+//! ring        ring changes, and gossip about nodes and bucket settings
+//! heal        background repair and cleanup
 //! transact    runs Redis commands in rounds, with locks
-//! coordinate  runs a client's get, put or list, with the answers of several nodes
-//! shard       holds the state of one shard, also what its background tasks keep between their rounds
-//! peers       asks other nodes, and judges which of them answer
-//! replica     makes every change of a partition's durable state
-//! store       writes rows to the engine in batches, and caches them
+//! coordinate  runs a get, put or listing across the replicas
+//! shard       the state of one shard, including that of its background tasks
+//! peers       requests to other nodes, and failure detection
+//! replica     all changes to a partition's durable state
+//! store       write batches and the row cache
 //! ```
 //!
-//! The other modules are plain types and clocks, which every room may use.
+//! The other modules are basic types and clocks, which every layer may use.
 //!
-//! All this code reaches the clock, the network, the disk and randomness through an [`Env`] alone. The server runs it
-//! on tokio, and the simulator runs the same code with a simulated clock, network and disk. So this crate names no
-//! runtime, socket, file, thread, std clock or random hasher.
+//! All access to the clock, network, disk and randomness goes through [`Env`]. The server runs this code on tokio, and the simulator runs
+//! it with a simulated clock, network and disk. So this crate uses no runtime, socket, file, thread, std clock or random hasher.
 #![forbid(unsafe_code)]
 
 pub mod admission;

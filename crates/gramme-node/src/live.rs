@@ -1,10 +1,8 @@
-//! The layouts that one shard uses at present, called the live layouts. Reads use one of them. A write succeeds once,
-//! in each of them, enough homes of the key have it ([`gramme_core::change`]). While the ring does not change, there
-//! is only one live layout.
+//! The *live* layouts: those that a shard currently uses. Reads use one of them. A write succeeds once enough homes have it in each of them
+//! ([`gramme_core::change`]). Outside a ring change there is only one.
 //!
-//! A request or background task takes the live layouts once, when it begins, and holds them until its end. So the
-//! homes that it uses do not change while it runs. And if a step of a ring change must not overtake older requests,
-//! the shard can wait until none of them holds the older layouts.
+//! A request or background task takes a reference to the live layouts when it starts, and keeps it until it ends. So its homes do not
+//! change while it runs, and a step of a ring change can wait until no request uses the older layouts.
 //!
 //! This module does not know how layouts change.
 
@@ -23,10 +21,10 @@ pub(crate) struct Live {
     /// The index of the layout that reads use.
     reads: usize,
     lost: BTreeSet<NodeId>,
-    /// The newest layout of which this node has durably reported that it writes to its homes.
+    /// The newest layout that this node has durably reported as adopted, meaning that it writes to that layout's homes.
     said: Decree,
-    /// The nodes that must all answer before a step to which every node has to agree: members that are not lost, and
-    /// former members that still hand over data.
+    /// The nodes that must reply before a step that needs unanimous agreement: members that are not lost, and former members that are still
+    /// handing over data.
     voices: BTreeSet<NodeId>,
     /// The members of all these layouts.
     members: BTreeSet<NodeId>,
@@ -40,9 +38,8 @@ impl Live {
         Live { layouts: vec![(decree, layout)], reads: 0, lost, said: decree, voices, members }
     }
 
-    /// Returns the live layouts of a chain, or `None` if `reads` is not among them. Reads use the layout `reads`,
-    /// `said` is the newest layout of which this node has reported that it writes to its homes, and `leaving` are the
-    /// removed nodes that still hand over data.
+    /// Returns the live layouts of a chain, or `None` if `reads` is not among them. `reads` is the layout that reads use, `adopted` the
+    /// newest that this node has reported as adopted, and `leaving` the removed nodes that are still handing over data.
     pub(crate) fn of(
         chain: &Chain,
         live: &BTreeSet<Decree>,
@@ -110,8 +107,8 @@ impl Live {
         self.layouts.len() == 1 && self.lost.is_empty()
     }
 
-    /// The homes of a partition, if there is one layout, it keeps few copies, and no member of it is lost. Then a request
-    /// may take the plain way ([`crate::coordinate`]).
+    /// The homes of a partition, if requests may take the fast path ([`crate::coordinate`]): there is one layout, N is small, and no member
+    /// is lost.
     pub(crate) fn plain_homes(&self, partition: PartitionId) -> Option<&[NodeId]> {
         let homes = self.reads().homes(partition);
         (self.is_quiet() && homes.len() <= PLAIN_HOMES_MAX).then_some(homes)
@@ -136,16 +133,16 @@ impl Live {
         self.layouts.iter().any(|(_, layout)| layout.is_home(partition, node))
     }
 
-    /// Whether a node takes part in the anti-entropy of a partition. A lost home does not: no home waits for it before it
-    /// removes a tombstone, so it would take over a seen clock with deletes that it never gets. The exception is a plan that was
-    /// committed only in part. Reads then go on asking the node, so it must be able to catch up.
+    /// Whether a node takes part in a partition's anti-entropy. A lost home does not: tombstones are reclaimed without waiting for it, so
+    /// it would adopt a seen clock that covers deletes that it never receives. The exception is a partially committed plan: reads then
+    /// still go to the node, so it must be able to catch up.
     pub(crate) fn is_counted_home(&self, partition: PartitionId, node: NodeId) -> bool {
         let is_dropped = self.is_lost(node) && !self.newest().is_home(partition, node);
         self.is_home(partition, node) && !is_dropped
     }
 
-    /// Whether a node has been a home of a partition without a break since the live layouts were `before`. That is so
-    /// if one layout that is live both in `before` and in `self` makes it a home.
+    /// Whether a node has continuously been a home of a partition since the live layouts were `before`. That is true if it is a home in a
+    /// layout that is live in both `before` and `self`.
     pub(crate) fn goes_on_from(&self, before: &Live, partition: PartitionId, node: NodeId) -> bool {
         let is_in_both = |decree: Decree| before.layouts().any(|(other, _)| other == decree);
         self.layouts().any(|(decree, layout)| is_in_both(decree) && layout.is_home(partition, node))
@@ -158,9 +155,8 @@ impl Live {
         lost.into_iter().collect()
     }
 
-    /// Whether a node is a home of a partition in `said` or an older live layout: those of which this node has
-    /// durably reported that it writes to their homes. Even after a crash, this node refuses clients' writes that use
-    /// older layouts alone.
+    /// Whether a node is a home of a partition in a live layout that this node has durably reported as adopted. Even after a crash, this
+    /// node refuses client writes that use only older layouts.
     pub(crate) fn is_home_as_said(&self, partition: PartitionId, node: NodeId) -> bool {
         let said = self.layouts.iter().filter(|(decree, _)| *decree <= self.said);
         said.into_iter().any(|(_, layout)| layout.is_home(partition, node))
@@ -194,12 +190,12 @@ impl Live {
         self.layouts.iter().rev().find_map(|(_, layout)| layout.member(id))
     }
 
-    /// Whether a node was declared lost for good.
+    /// Whether a node was declared permanently lost.
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
         self.lost.contains(&node)
     }
 
-    /// The nodes that must all answer before a step to which every node has to agree.
+    /// The nodes that must reply before a step that needs unanimous agreement.
     pub(crate) fn voices(&self) -> &BTreeSet<NodeId> {
         &self.voices
     }

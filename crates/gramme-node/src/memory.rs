@@ -1,7 +1,7 @@
-//! Decides by the memory in use which changes a node still takes (`docs/storage.md#memory`).
+//! Memory pressure levels, which decide what writes a node still accepts (`docs/storage.md#memory`).
 //!
-//! A node refuses clients' writes a little sooner than those that other nodes replicate. So if all homes fill up together,
-//! the coordinator refuses a write before anything is stored, and the client learns that it was not applied.
+//! A node refuses client writes slightly earlier than replicated ones. So if all homes fill up together, the coordinator refuses a write
+//! before anything is stored, and the client learns that it was not applied.
 
 /// How close a node is to running out of memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +23,7 @@ impl Pressure {
     pub const ALL: [Pressure; 5] =
         [Pressure::Normal, Pressure::High, Pressure::Full, Pressure::Critical, Pressure::Exhausted];
 
-    /// Returns the word for the level in the status.
+    /// The name of the level, as shown in the status.
     pub fn as_str(self) -> &'static str {
         match self {
             Pressure::Normal => "normal",
@@ -44,14 +44,14 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// The memory of a node that nobody measures.
+    /// The value for a node whose memory is not measured.
     pub const UNLIMITED: Memory = Memory {
         pressure: Pressure::Normal,
         used_bytes: 0,
         limits: MemoryLimits { limit_bytes: u64::MAX, ceiling_bytes: u64::MAX },
     };
 
-    /// Whether the process can allocate so many bytes for a moment without being ended by the system.
+    /// Whether the process can briefly allocate this many bytes without being killed by the system.
     pub fn can_allocate(&self, bytes: u64) -> bool {
         self.used_bytes.saturating_add(bytes) <= self.limits.ceiling_bytes
     }
@@ -59,15 +59,15 @@ impl Memory {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
-    /// `storage.memory_mb`: data never takes the node beyond it.
+    /// `storage.memory_mb`: stored data never pushes the node beyond this.
     pub limit_bytes: u64,
     /// A little less than the system allows. Reads and deletes may use the memory between the limit and this.
     pub ceiling_bytes: u64,
 }
 
 impl MemoryLimits {
-    /// Returns the pressure with `used_bytes` allocated, if the system has room for `capacity_bytes`: fewer as the heap
-    /// fragments. A level that was reached `before` lasts until use is clearly below it, so that the node does not flap.
+    /// Returns the pressure with `used_bytes` allocated out of `capacity_bytes`, which shrinks as the heap fragments. The level reached
+    /// `before` persists until usage is clearly below it, so that the node does not flap.
     pub fn pressure(&self, used_bytes: u64, capacity_bytes: u64, before: Pressure) -> Pressure {
         let has_reached = |level: Pressure, percent: u64| {
             used_bytes >= self.percent(if before >= level { percent - HYSTERESIS_PERCENT } else { percent })
@@ -85,7 +85,7 @@ impl MemoryLimits {
         }
     }
 
-    /// The use from which clients' writes are refused.
+    /// The usage at which client writes are refused.
     pub fn full_bytes(&self) -> u64 {
         self.percent(FULL_PERCENT)
     }
@@ -95,7 +95,7 @@ impl MemoryLimits {
         self.limit_bytes / 6
     }
 
-    /// The memory for each of a shard's two caches of large collections, without those that are in use.
+    /// The size of each of a shard's two caches of large collections, not counting collections in use.
     pub(crate) fn collection_cache_bytes(&self, shards: usize) -> u64 {
         self.limit_bytes / 16 / shards as u64
     }

@@ -1,12 +1,12 @@
-//! Asks other nodes, and judges which of them answer.
+//! Requests to other nodes, and failure detection.
 //!
 //! ```text
-//! fan_out   puts one question to several nodes, and collects their answers
-//! detector  judges which peers answer, how fast, and which to ask last or not at all
-//! transit   measures how long a message waited on its way, and shortens its remaining time by as much
-//! once      takes a forwarded put only once
-//! reach     judges which peers a shard goes on without, when it chooses primaries
-//! pulse     notices when this node itself stood still
+//! fan_out   sends a request to several nodes, and collects their replies
+//! detector  tracks which peers reply, how fast, and which to ask last or not at all
+//! transit   estimates a message's queueing delay, and subtracts it from its remaining time
+//! once      drops duplicates of a forwarded put
+//! reach     decides which peers count as unreachable when primaries are chosen
+//! pulse     detects when this node itself has stalled
 //! ```
 
 mod detector;
@@ -27,12 +27,12 @@ use crate::store::disk;
 use gramme_storage::EngineError;
 use gramme_wire::{Failure, PeerReply, Reason};
 
-/// Returns the answer of a node that refuses a request and has done nothing.
+/// Returns the reply to a request that was refused without any effect.
 pub(crate) fn refused(reason: Reason) -> PeerReply {
     PeerReply::Refused { failure: Box::new(Failure::not_applied(reason)) }
 }
 
-/// Returns a replica's answer to a merge, its own or a peer's, once the disk has taken or refused the batch.
+/// Turns the result of a merge's batch into the replica's reply, for a local or a remote coordinator.
 pub(crate) fn merge_reply(fate: Result<(), EngineError>) -> PeerReply {
     match fate {
         Ok(()) => PeerReply::Merge,

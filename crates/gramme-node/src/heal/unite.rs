@@ -1,7 +1,7 @@
-//! Replaces the siblings of a large collection with one that has the elements of all (`docs/protocol.md#large-collections`).
+//! Merges the siblings of a large collection into one that has all their elements (`docs/protocol.md#large-collections`).
 //!
-//! The next write of a client would do the same. But until then each read merges the elements in which the siblings differ, and after a
-//! long cut or a DEL these are many.
+//! The next client write would do the same. But until then every read has to merge the elements in which the siblings differ, and there are
+//! many after a long network partition or a DEL.
 
 use crate::coordinate;
 use crate::shard::Node;
@@ -10,7 +10,7 @@ use gramme_core::Key;
 use gramme_core::limits::{REQUEST_MS_MAX, UNITE_MS};
 use std::time::Duration;
 
-/// Unites siblings for as long as the shard lives.
+/// Merges the siblings of large collections, forever.
 pub(crate) async fn for_ever(node: Node) {
     loop {
         node.rest(UNITE_MS).await;
@@ -18,8 +18,8 @@ pub(crate) async fn for_ever(node: Node) {
     }
 }
 
-/// Unites the collections for which it is this home's turn. Homes take turns in the order of the preference list, since two that
-/// write at the same time would leave siblings again.
+/// Merges the collections that are due at this home. Homes act one after another, in preference list order, because two concurrent writes
+/// would create siblings again.
 async fn round(node: &Node) {
     let divided = node.0.store.conflicts().next_round();
     for (row, rounds) in divided {

@@ -1,18 +1,17 @@
-//! Judges how well each peer answers. Each node forms its own opinion, from its requests and from pings to peers that
-//! are quiet. It does not tell its opinion to others, and membership never depends on it (the paper, 4.8.3).
+//! The failure detector. Each node rates its peers independently, from its own requests and from pings to idle peers. The ratings are never
+//! shared, and membership never depends on them (the paper, 4.8.3).
 //!
-//! There are three opinions: up, suspect (asked last, coordinates nothing, still gets every write) and down (another
-//! node takes its place). Administrators see them as green, yellow and red. A peer is suspect if it
+//! A peer is up, suspect (asked last and never made a coordinator, but still sent every write) or down (replaced by another node).
+//! Administrators see these as green, yellow and red. A peer is suspect if it
 //!
-//! * has *gone silent*: it has not answered a question for longer than it usually takes, and has sent nothing else
-//!   since. Requests that wait for the peer stop waiting at once, and new requests do not wait for it. So a frozen
-//!   peer costs one bounded wait, and not one per request;
-//! * leaves questions unanswered although it sends other messages;
-//! * is *degraded*: for ten seconds much slower than its neighbours (the other peers in its zone), or failing where
-//!   they do not.
+//! - is *silent*: a request has been pending for longer than usual, and the peer has sent nothing else since. Pending requests stop waiting
+//!   for it immediately, and new ones do not wait for it. So a frozen peer costs one bounded wait, not one per request;
+//! - ignores requests although it sends other messages;
+//! - is *degraded*: for ten seconds it has been much slower than its neighbours (the other peers in its zone), or has failed where they do
+//!   not.
 //!
-//! A node that was itself frozen does not blame its peers: it measures their silence anew. A node whose own event
-//! loop or disk stalls is more patient with all peers (as in Lifeguard).
+//! A node that was itself frozen does not blame its peers, and restarts their silence timers. A node whose own event loop or disk is slow
+//! lengthens its timeouts for all peers (as in Lifeguard).
 
 mod latency;
 mod slowness;
@@ -30,24 +29,23 @@ use slowness::{PART, Part, Slowness, is_bad};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The kind of a question. Answer times are compared only within one kind.
+/// The kind of a request. Latencies are compared only within one kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
-    /// The peer looks something up.
+    /// The peer reads something.
     Read,
     /// The peer makes something durable.
     Merge,
-    /// The peer only has to answer.
+    /// The peer only has to reply.
     Ping,
-    /// Any other question. The answer may take long.
+    /// Any other request. The reply may take a long time.
     Long,
 }
 
-/// This node's opinions of all peers. Callers pass the present time in.
+/// The failure detector's state for all peers. Callers pass in the current time.
 pub(crate) struct Detector {
     peers: BTreeMap<NodeId, Opinion>,
-    /// The factor by which this node waits longer for all peers, because its own event loop or disk is slow; 1 if
-    /// neither is.
+    /// The factor by which timeouts are lengthened while this node's own event loop or disk is slow; otherwise 1.
     widened: u32,
     judged_at: Mono,
 }
@@ -56,11 +54,10 @@ struct Opinion {
     zone: String,
     connected: bool,
     heard_at: Mono,
-    /// When this node asked the first question since it last heard from the peer; `None` if it has asked none since.
+    /// When the first request was sent since the peer was last heard from, if there was one.
     asked_at: Option<Mono>,
     silent_since: Option<Mono>,
-    /// The peer stays suspect until this time, because it was silent for a while and has only just sent something
-    /// again.
+    /// The peer stays suspect until this time, because it has only just recovered from a silence.
     watched_until: Mono,
     unanswered: u32,
     unanswered_at: Mono,
@@ -71,14 +68,13 @@ struct Opinion {
 }
 
 impl Detector {
-    /// Starts without opinions. Peers count as down until they connect.
+    /// All peers count as down until they connect.
     pub(crate) fn new<'a>(peers: impl IntoIterator<Item = &'a Member>) -> Detector {
         let peers = peers.into_iter().map(|peer| (peer.id, Opinion::blank(&peer.zone))).collect();
         Detector { peers, widened: 1, judged_at: Mono(0) }
     }
 
-    /// Takes the new list of members. This node keeps its opinion of any other node for as long as that node is
-    /// connected.
+    /// Updates the list of members. The state of a non-member is kept for as long as it is connected.
     pub(crate) fn members_are<'a>(&mut self, members: impl IntoIterator<Item = &'a Member>) {
         let mut named = BTreeSet::new();
         for member in members {
@@ -107,13 +103,13 @@ impl Detector {
         });
     }
 
-    /// Notes that a peer has sent something, whatever it was. This does not excuse the questions that it leaves
-    /// unanswered: a peer whose disk hangs goes on sending messages.
+    /// Records that a peer has sent any message. This does not reset its count of unanswered requests, because a peer whose disk hangs
+    /// still sends messages.
     pub(crate) fn heard(&mut self, peer: NodeId, now: Mono) {
         self.change(peer, |o| o.hear(now));
     }
 
-    /// Notes that a question is on its way to a peer.
+    /// Records that a request was sent to a peer.
     pub(crate) fn asked(&mut self, peer: NodeId, question: Question, now: Mono) {
         self.change(peer, |o| {
             if question != Question::Ping {
@@ -125,7 +121,7 @@ impl Detector {
         });
     }
 
-    /// Notes that a peer has answered a question after this long.
+    /// Records a peer's reply and its latency.
     pub(crate) fn answered(&mut self, peer: NodeId, question: Question, now: Mono, took: Duration) {
         self.change(peer, |o| {
             o.hear(now);
@@ -145,13 +141,12 @@ impl Detector {
         });
     }
 
-    /// Notes that a peer has refused a question because its disk fails or it is overloaded.
+    /// Records that a peer has refused a request because of a disk error or overload.
     pub(crate) fn failed(&mut self, peer: NodeId) {
         self.change(peer, |o| o.slowness.failed());
     }
 
-    /// Notes that this node no longer waits for the answer to a question. This counts against the peer if the
-    /// question was open for long.
+    /// Records that this node has stopped waiting for a reply. That counts against the peer if the wait was long.
     pub(crate) fn unanswered(&mut self, peer: NodeId, question: Question, now: Mono, waited: Duration) {
         self.change(peer, |o| {
             o.in_flight = o.in_flight.saturating_sub(1);
@@ -163,8 +158,8 @@ impl Detector {
         });
     }
 
-    /// Returns the peers that have gone silent since the last call: each has left a question open for longer than
-    /// `fallback_after`, and this node has heard nothing from it since it asked.
+    /// Returns the peers that have gone silent since the last call: a request has been pending for longer than `fallback_after`, and
+    /// nothing has arrived from the peer since it was sent.
     pub(crate) fn listen(&mut self, now: Mono) -> Vec<NodeId> {
         let widened = self.widened;
         let mut gone = Vec::new();
@@ -178,7 +173,7 @@ impl Detector {
         gone
     }
 
-    /// Whether a peer is silent, as far as [`Detector::listen`] has found.
+    /// Whether [`Detector::detect_silence`] has found the peer to be silent.
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|o| o.silent_since.is_some())
     }
@@ -214,7 +209,7 @@ impl Detector {
         self.peers.get(&peer).is_some_and(|o| o.slowness.degraded())
     }
 
-    /// Measures the silence of all peers from now on, because this node itself was frozen until now.
+    /// Restarts the silence timers of all peers, because this node itself was frozen until now.
     pub(crate) fn thawed(&mut self, now: Mono) {
         for opinion in self.peers.values_mut() {
             opinion.heard_at = now;
@@ -224,8 +219,7 @@ impl Detector {
         }
     }
 
-    /// Takes how late this node's own timer was, or how long its own disk stalls. If that is long, the node waits
-    /// longer before it blames any peer.
+    /// Records how late this node's own timer fired, or how long its disk has stalled. A long delay lengthens the timeouts for all peers.
     pub(crate) fn own_delay(&mut self, late: Duration) {
         let steps = u32::try_from(late.as_millis() / LAG.as_millis()).unwrap_or(u32::MAX);
         self.widened = match steps {
@@ -234,7 +228,7 @@ impl Detector {
         };
     }
 
-    /// Returns whether this node takes a peer for up, suspect or down.
+    /// Whether this node considers a peer up, suspect or down.
     pub(crate) fn health(&self, peer: NodeId, now: Mono) -> Health {
         let Some(o) = self.peers.get(&peer) else { return Health::Down };
         if !o.connected {
@@ -268,7 +262,7 @@ impl Detector {
         self.peers.get(&peer).is_some_and(|o| o.connected)
     }
 
-    /// How long a read waits for a peer before it asks one replica more.
+    /// How long a read waits for a peer before it asks another replica.
     pub(crate) fn hedge_after(&self, peer: NodeId) -> Duration {
         let p95_us = self.peers.get(&peer).map_or(0, |o| o.reads.p95_us);
         let least = Duration::from_millis(HEDGE_AFTER_MS_MIN);
@@ -281,16 +275,15 @@ impl Detector {
         self.peers.get(&peer).map_or(PATIENCE_MIN, Opinion::patience) * self.widened
     }
 
-    /// The median and the 99th percentile of a peer's answer times, in microseconds: to reads, or to writes if
-    /// nobody reads.
+    /// The median and 99th percentile of a peer's read latency, in microseconds, or of its write latency if there are no reads.
     pub(crate) fn latency_us(&self, peer: NodeId) -> (u64, u64) {
         let Some(o) = self.peers.get(&peer) else { return (0, 0) };
         let shown = if o.reads.at(0.5) > 0 { &o.reads } else { &o.merges };
         (shown.at(0.5), shown.at(0.99))
     }
 
-    /// What it costs to ask a peer, so that a caller can choose the better of two: its expected answer time,
-    /// times the cube of its queue as far as this node knows it (C3, NSDI 2015).
+    /// The cost of a request to a peer, for choosing between replicas: its expected latency times the cube of its queue length, as far as
+    /// this node knows it (C3, NSDI 2015).
     pub(crate) fn cost(&self, peer: NodeId, now: Mono) -> u64 {
         self.peers.get(&peer).map_or(u64::MAX, |o| {
             let queue = u64::from(o.in_flight) + 1;
@@ -342,8 +335,8 @@ impl Opinion {
         self.leaves_unanswered(now) || self.slowness.degraded()
     }
 
-    /// Whether a peer has recently left several questions unanswered. After a while they no longer count. Otherwise a
-    /// peer to which this node sends no more questions would stay suspect for ever.
+    /// Whether the peer has recently left several requests unanswered. They expire after a while, or a peer that gets no more requests
+    /// would stay suspect forever.
     fn leaves_unanswered(&self, now: Mono) -> bool {
         self.unanswered >= UNANSWERED_MAX && now.since(self.unanswered_at) < FORGIVEN_AFTER
     }
@@ -354,14 +347,14 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(600);
 const DOWN_AFTER: Duration = Duration::from_millis(1500);
 const PATIENCE_MIN: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MIN);
 const PATIENCE_MAX: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
-/// A question that was open for this long without an answer counts against the peer.
+/// A request that stays unanswered for this long counts against the peer.
 const UNANSWERED: Duration = Duration::from_millis(150);
 const UNANSWERED_MAX: u32 = 3;
 const FORGIVEN_AFTER: Duration = Duration::from_millis(1500);
-/// A peer whose silence was no longer than this counts as up again at once.
+/// After a silence no longer than this, a peer counts as up again immediately.
 const BLINK: Duration = Duration::from_millis(150);
-/// For this long after a longer silence, this node asks the peer last.
+/// After a longer silence, the peer stays suspect for this long.
 const WATCHED: Duration = Duration::from_millis(1000);
-/// This node becomes one step more patient for each such delay of its own.
+/// The timeout factor grows by one for each such amount of local delay.
 const LAG: Duration = Duration::from_millis(50);
 const WIDENED_MAX: u32 = 4;

@@ -1,7 +1,7 @@
-//! Asks several peers at once. Each question has one correlation number, one timer and one queue of answers.
+//! Sends a request to several peers at once. Each request has one correlation id, one timer and one queue of replies.
 //!
-//! A [`Gather`] returns answers in the order of their arrival, each at most once per peer and question, and says
-//! when no peer is left to answer. Once it is dropped, later answers are ignored.
+//! A [`Gather`] yields the replies in order of arrival, at most one per peer and request, and reports when none is outstanding. Once it is
+//! dropped, later replies are ignored.
 
 use crate::env::{Env, Mono};
 use crate::peers::{Detector, Question};
@@ -19,22 +19,22 @@ use std::time::Duration;
 
 type Timer = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The outcome of asking a peer.
+/// The outcome of a request to one peer.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Answer {
     Said(PeerReply),
-    /// The connection to the peer broke: the peer may or may not have got the question.
+    /// The connection broke, so the peer may or may not have received the request.
     Lost,
-    /// The question never left this node.
+    /// The request never left this node.
     Unsent,
 }
 
 impl fmt::Display for Answer {
-    /// Says why the caller did not get the answer for which it asked.
+    /// Explains why the caller did not get the reply that it expected.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Answer::Said(PeerReply::Refused { failure }) => write!(f, "{failure}"),
-            Answer::Said(_) => write!(f, "it gave an answer of another kind"),
+            Answer::Said(_) => write!(f, "it sent an unexpected reply"),
             Answer::Lost => write!(f, "its connection broke"),
             Answer::Unsent => write!(f, "it cannot be reached"),
         }
@@ -45,17 +45,16 @@ impl fmt::Display for Answer {
 #[derive(Debug)]
 pub(crate) enum Step {
     Answer(NodeId, Answer),
-    /// The time until which the caller waits has come, or a peer has gone silent (see [`Gather::heed_silence`]).
+    /// The wait has timed out, or a peer has gone silent (see [`Gather::watch_silence`]).
     Time,
-    /// No peer is left to answer.
+    /// No reply is outstanding.
     Exhausted,
 }
 
-/// The open questions of a shard, by correlation number.
+/// The pending requests of a shard, by correlation id.
 pub(crate) struct Routes {
     env: Env,
-    /// The correlation number of messages to which no request awaits an answer. Its top byte names the shard, so that
-    /// a pong comes back to the shard that pinged.
+    /// The correlation id of one-way messages. Its top byte is the shard, so that a pong returns to the shard that sent the ping.
     none: u64,
     next: Cell<u64>,
     open: RefCell<BTreeMap<u64, Rc<Route>>>,
@@ -66,14 +65,14 @@ pub(crate) struct Routes {
 struct Route {
     answers: RefCell<VecDeque<(NodeId, Answer)>>,
     waiting: RefCell<Vec<Waiting>>,
-    /// Whether the waiting request wants to be told of peers that have gone silent. `silent` has these peers.
+    /// Whether the caller wants to be woken when a peer goes silent. Such peers are collected in `silent`.
     heeds_silence: Cell<bool>,
     silent: RefCell<Vec<NodeId>>,
     knows_of_silence: Cell<bool>,
     signal: Signal,
 }
 
-/// A peer whose answer is awaited.
+/// A peer whose reply is outstanding.
 struct Waiting {
     peer: NodeId,
     asked_at: Mono,
@@ -88,17 +87,16 @@ impl Route {
 }
 
 impl Routes {
-    /// Starts without questions. Every correlation number contains `shard`, so that answers come back to this shard.
-    /// Each process counts from a random number. Otherwise a restarted process could take a late answer to a question
-    /// of its predecessor for the answer to one of its own.
+    /// Every correlation id contains `shard`, so that replies return to this shard. Ids start at a random number, or a restarted process
+    /// could mistake a late reply to its predecessor for one of its own.
     pub(crate) fn new(env: Env, shard: usize, detector: Rc<RefCell<Detector>>) -> Rc<Routes> {
         let none = (shard as u64) << 56;
-        // 55 random bits leave room for as many questions before the count would reach the shard's byte.
+        // With 55 random bits, at least 2^55 requests fit before the counter overflows into the shard's byte.
         let first = none + 1 + (env.random() >> 9);
         Rc::new(Routes { env, none, next: Cell::new(first), open: RefCell::default(), detector })
     }
 
-    /// Puts one question to all these peers. Answers count until `deadline`, which travels with the question.
+    /// Sends one request to all these peers. Replies count until `deadline`, which travels with the request.
     pub(crate) fn fan_out(
         self: &Rc<Self>,
         peers: &[NodeId],
@@ -113,7 +111,7 @@ impl Routes {
         gather
     }
 
-    /// Puts a question to one peer. Returns its answer, if that comes within this time.
+    /// Sends a request to one peer, and returns its reply if that arrives within the timeout.
     pub(crate) async fn ask(
         self: &Rc<Self>,
         peer: NodeId,
@@ -128,15 +126,15 @@ impl Routes {
         }
     }
 
-    /// Opens a question that no peer has been asked yet.
+    /// Opens a request without sending it to any peer yet.
     pub(crate) fn open(self: &Rc<Self>, partition: PartitionId, deadline: Mono) -> Gather {
         let correlation = self.next.get();
         self.next.set(correlation + 1);
         self.take_over(correlation, partition, deadline)
     }
 
-    /// Opens the question of a request that took the plain way until now ([`crate::shard::state::Plain`]). Answers that
-    /// still come have this correlation number.
+    /// Takes over a request that started on the fast path ([`crate::shard::state::Plain`]). Its outstanding replies carry this correlation
+    /// id.
     pub(crate) fn take_over(
         self: &Rc<Self>,
         correlation: u64,
@@ -148,7 +146,7 @@ impl Routes {
         Gather { routes: self.clone(), correlation, partition, deadline, route, timer: None }
     }
 
-    /// Sends a message to which the caller expects no answer.
+    /// Sends a one-way message.
     pub(crate) fn tell(
         &self,
         peer: NodeId,
@@ -159,7 +157,7 @@ impl Routes {
         self.env.send(peer, self.message(self.none, partition, request, deadline))
     }
 
-    /// Like [`Routes::tell`], under a number of its own, by which the receiver recognises a second copy.
+    /// Like [`Routes::send`], but with a unique correlation id, so that the receiver can detect duplicates.
     pub(crate) fn tell_once(
         &self,
         peer: NodeId,
@@ -171,8 +169,7 @@ impl Routes {
         self.env.send(peer, self.message(correlation, partition, request, deadline))
     }
 
-    /// Sends a question and returns its correlation number, by which the caller recognises the answer; `None` if the
-    /// question could not be sent.
+    /// Sends a request and returns its correlation id, for the caller to match the reply itself. `None` if it could not be sent.
     pub(crate) fn announce(&self, peer: NodeId, request: PeerRequest, deadline: Mono) -> Option<u64> {
         let correlation = self.next.get();
         self.next.set(correlation + 1);
@@ -180,7 +177,7 @@ impl Routes {
         self.env.send(peer, message).then_some(correlation)
     }
 
-    /// Hands an answer that has come in to the request that waits for it.
+    /// Delivers an incoming reply to the request that waits for it.
     pub(crate) fn answered(&self, from: NodeId, correlation: u64, reply: PeerReply) {
         let now = self.env.now();
         let Some(route) = self.open.borrow().get(&correlation).cloned() else {
@@ -195,7 +192,7 @@ impl Routes {
             }
             found
         };
-        // Nobody is waiting for a second answer to one question.
+        // Ignores a duplicate reply.
         let Some((asked_at, question)) = asked_at else { return };
         {
             let mut detector = self.detector.borrow_mut();
@@ -208,7 +205,7 @@ impl Routes {
         route.signal.notify();
     }
 
-    /// Tells the requests that wait for a peer that its connection has closed.
+    /// Notifies the requests that wait for a peer that its connection has closed.
     pub(crate) fn lost(&self, peer: NodeId) {
         let routes: Vec<Rc<Route>> = self.open.borrow().values().cloned().collect();
         for route in routes {
@@ -225,7 +222,7 @@ impl Routes {
         }
     }
 
-    /// Tells the requests that wait for a peer, and want to know, that it has gone silent.
+    /// Notifies the requests that wait for a peer, and watch for silence, that it has gone silent.
     pub(crate) fn gone_silent(&self, peer: NodeId) {
         let routes: Vec<Rc<Route>> = self.open.borrow().values().cloned().collect();
         for route in routes {
@@ -250,7 +247,7 @@ impl Routes {
     }
 }
 
-/// One question and its answers.
+/// One request, and the replies to it.
 pub(crate) struct Gather {
     routes: Rc<Routes>,
     correlation: u64,
@@ -261,8 +258,8 @@ pub(crate) struct Gather {
 }
 
 impl Gather {
-    /// Puts the question to one more peer. Returns `false` if the question could not be sent. [`Gather::next`] then
-    /// returns [`Answer::Unsent`] for this peer.
+    /// Sends the request to one more peer. Returns `false` if it could not be sent, in which case [`Gather::next`] yields
+    /// [`PeerOutcome::Unsent`] for this peer.
     pub(crate) fn ask(&self, peer: NodeId, request: PeerRequest) -> bool {
         let question = question_of(&request);
         let message = self.routes.message(self.correlation, self.partition, request, self.deadline);
@@ -281,7 +278,7 @@ impl Gather {
         sent
     }
 
-    /// Adds a peer that was asked at `asked_at`, and its answer if that has come.
+    /// Adds a peer that was already asked at `asked_at`, with its outcome if that is known.
     pub(crate) fn was_asked(&self, peer: NodeId, question: Question, asked_at: Mono, answer: Option<Answer>) {
         if let Some(answer) = answer {
             return self.route.answers.borrow_mut().push_back((peer, answer));
@@ -292,7 +289,7 @@ impl Gather {
         }
     }
 
-    /// Adds this node to those that answer the question. Returns the function to call with its answer.
+    /// Adds this node as a recipient of the request. Returns the callback for its reply.
     pub(crate) fn ask_here(&self, me: NodeId) -> impl FnOnce(PeerReply) + 'static {
         let route = self.route.clone();
         let asked_at = self.routes.env.now();
@@ -304,29 +301,29 @@ impl Gather {
         }
     }
 
-    /// Sets whether [`Gather::next`] also returns [`Step::Time`] when a peer that it waits for has gone silent.
+    /// Sets whether [`Gather::next`] also returns [`Step::Timeout`] when an awaited peer goes silent.
     pub(crate) fn heed_silence(&self, heed: bool) {
         self.route.heeds_silence.set(heed);
     }
 
-    /// Returns the peers that this question waits for and that have gone silent, each once.
+    /// Returns the awaited peers that have gone silent, each only once.
     pub(crate) fn take_silent(&self) -> Vec<NodeId> {
         let mut silent = std::mem::take(&mut *self.route.silent.borrow_mut());
         silent.retain(|peer| self.route.waiting.borrow().iter().any(|w| w.peer == *peer));
         silent
     }
 
-    /// The time until which answers count.
+    /// The time until which replies count.
     pub(crate) fn deadline(&self) -> Mono {
         self.deadline
     }
 
-    /// Whether an answer may still come.
+    /// Whether a reply may still come.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.route.waiting.borrow().is_empty() || !self.route.answers.borrow().is_empty()
     }
 
-    /// Waits for the next answer, or until `until` or the deadline has come, or until no peer is left to answer.
+    /// Waits for the next reply, until `until` or the deadline at the latest, or until no reply is outstanding.
     pub(crate) async fn next(&mut self, until: Mono) -> Step {
         poll_fn(|cx| self.poll_next(cx, until)).await
     }
@@ -343,7 +340,7 @@ impl Gather {
         self.poll_time(cx, until).map(|()| Step::Time)
     }
 
-    /// Ready with the next answer, or when no peer is left to answer, however long that takes.
+    /// Ready with the next reply, or when none is outstanding. Ignores the deadline.
     pub(crate) fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         if let Some((peer, answer)) = self.route.answers.borrow_mut().pop_front() {
             return Poll::Ready(Step::Answer(peer, answer));
@@ -392,7 +389,7 @@ pub(crate) fn question_of(request: &PeerRequest) -> Question {
     }
 }
 
-/// Whether an answer says that the peer's disk failed or that the peer is overloaded.
+/// Whether a reply reports a disk error or overload.
 pub(crate) fn could_not(reply: &PeerReply) -> bool {
     matches!(reply, PeerReply::Refused { failure } if matches!(failure.reason, Reason::Disk(_) | Reason::Overloaded))
 }

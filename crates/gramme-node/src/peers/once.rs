@@ -1,6 +1,5 @@
-//! Makes sure that a node takes a forwarded put only once. If the network delivered the put twice, the node could
-//! refuse the first message and coordinate the second, long after the forwarding node has told its client that
-//! nothing was applied.
+//! Drops duplicates of a forwarded put. If the network delivered a put twice, the node could refuse the first copy and coordinate the
+//! second, long after the forwarding node has told its client that nothing was applied.
 //!
 //! The node remembers the newest few thousand puts. They cover a far longer time than a message can stay in the
 //! network.
@@ -8,7 +7,7 @@
 use gramme_core::NodeId;
 use std::collections::{BTreeSet, VecDeque};
 
-/// The puts that peers have forwarded lately.
+/// The puts that peers have forwarded recently.
 #[derive(Debug, Default)]
 pub(crate) struct Once {
     known: BTreeSet<(NodeId, u64)>,
@@ -42,7 +41,7 @@ mod tests {
         let mut once = Once::default();
         assert!(once.is_first(NodeId(1), 7));
         assert!(!once.is_first(NodeId(1), 7));
-        assert!(once.is_first(NodeId(2), 7), "another peer counts for itself");
+        assert!(once.is_first(NodeId(2), 7), "peers are tracked separately");
         for n in 0..KNOWN_MAX as u64 {
             assert!(once.is_first(NodeId(3), n));
         }

@@ -1,5 +1,5 @@
-//! The repair commands for operators: show how each home partition compares with the other homes, compare everything
-//! now, and reread one bucket or everything.
+//! The `gramme repair` commands: report how each replica compares with the other homes, compare everything now, and verify one bucket or
+//! all data by rereading it.
 //!
 //! A command only starts the work. The work runs at the pace of all background work, and the status shows its progress.
 
@@ -81,7 +81,7 @@ pub(crate) fn audits(node: &Node) -> AuditsStatus {
     status
 }
 
-/// Compares seen clocks and hash trees with every other home as soon as possible.
+/// Compares seen clocks and Merkle trees with every other home as soon as possible.
 pub(crate) fn now(node: &Node) -> RepairStatus {
     exchange::compare_now(node);
     node.0.audits.want_now(node.0.env.now());
@@ -178,9 +178,9 @@ async fn verify_partition(node: &Node, partition: PartitionId) -> bool {
     true
 }
 
-/// The most damaged keys that the status names.
+/// The maximum number of damaged keys listed in the status.
 const DAMAGED_KEYS_SHOWN: usize = 16;
-/// The pause between two checks whether a partition has been scanned.
+/// How often to check whether a partition has been scanned.
 const LOOK: Duration = Duration::from_millis(200);
 /// How long the scan of a partition may take. After that the verification counts it as failed.
 const PATIENCE: Duration = Duration::from_secs(3600);

@@ -1,6 +1,6 @@
-//! Tells other homes about this home's hash trees: their roots, and on request the nodes and keys below them.
+//! Shares this home's Merkle trees with the other homes: sends their roots, and serves requests for the nodes and keys below them.
 //!
-//! A home with an incomplete copy tells nothing: a refill repairs that copy, not an audit.
+//! An incomplete replica takes no part, because it is repaired by a refill, not by an audit.
 
 use crate::heal::trees::audit::ASK;
 use crate::heal::trees::scan;
@@ -12,7 +12,7 @@ use gramme_core::{Key, NodeId, PartitionId};
 use gramme_wire::{Message, PeerReply, PeerRequest, TreeRoot};
 use std::collections::BTreeSet;
 
-/// Tells a peer the roots of the partitions that both keep. If `reply` is set, the peer answers with its own roots.
+/// Sends a peer the roots of the shared partitions. If `reply` is set, the peer responds with its own roots.
 pub(crate) fn tell_roots(node: &Node, peer: NodeId, reply: bool) {
     let trees = &node.0.trees;
     let live = node.live();
@@ -27,9 +27,9 @@ pub(crate) fn tell_roots(node: &Node, peer: NodeId, reply: bool) {
     let _ = node.0.routes.tell(peer, Message::NO_PARTITION, body, node.0.env.now() + ASK);
 }
 
-/// Compares a peer's roots with those of this shard. If the roots of a partition are equal, notes the partition as
-/// verified with the peer. If they differ, the home with the lesser id audits the partition. If that is the peer, it is
-/// told this shard's roots, or it would learn of the difference only in this shard's next round.
+/// Compares a peer's roots with those of this shard. A partition with equal roots is marked as verified with that peer. Otherwise the home
+/// with the lower id audits it. If that is the peer, it is sent this shard's roots now, so that it need not wait for the next round to
+/// notice the difference.
 pub(crate) fn compare(node: &Node, from: NodeId, reply: bool, roots: &[TreeRoot]) {
     let trees = &node.0.trees;
     let mut peer_audits = false;
@@ -68,7 +68,7 @@ pub(crate) fn is_complete(node: &Node, partition: PartitionId) -> bool {
     node.home(partition).is_some_and(|replica| node.is_complete(&replica))
 }
 
-/// Returns the hashes of the children of these tree nodes, as the answer to a peer's audit.
+/// Returns the hashes of the children of these tree nodes, for a peer's audit.
 pub(crate) fn nodes_here(node: &Node, partition: PartitionId, level: u8, nodes: &[u32]) -> Option<PeerReply> {
     let answer = node.0.trees.tree(partition, |tree| {
         let children: Option<Vec<[Item; FAN_OUT]>> =
@@ -78,7 +78,7 @@ pub(crate) fn nodes_here(node: &Node, partition: PartitionId, level: u8, nodes: 
     answer.flatten().filter(|_| is_complete(node, partition))
 }
 
-/// Returns one page of the keys on these leaves, with their hashes, as the answer to a peer's audit.
+/// Returns one page of the keys in these leaves, with their hashes, for a peer's audit.
 pub(crate) async fn keys_here(
     node: &Node,
     partition: PartitionId,
@@ -100,7 +100,7 @@ pub(crate) async fn keys_here(
             (item != 0).then_some((key, item))
         });
     let keys = keys.collect();
-    // The next page would begin after this key. If the key is garbled, the asker gets no page.
+    // The next page starts after this key. If the key is corrupt, the request fails.
     let next = page.next.map(|row| Key::from_joined(rows::rest(&row))).transpose().ok()?;
     Some(PeerReply::TreeKeys { keys, next, unreadable })
 }

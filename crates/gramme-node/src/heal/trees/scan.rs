@@ -1,9 +1,8 @@
-//! Reads a partition from end to end, a page at a time, to build its hash tree if the store has no valid checkpoint. A
-//! slow regular scan, the *scrub*, also checks that all rows can still be read, that their values verify, and that the
-//! tree is right.
+//! Scans a partition page by page, to build its Merkle tree if there is no valid checkpoint. A slow periodic scan, the *scrub*, also checks
+//! that all rows are readable, that their checksums match, and that the tree is correct.
 //!
-//! A shard scans one partition at a time, and every page is a slice of background work. A row that cannot be read is
-//! counted and skipped: it holds up neither the tree nor the other rows.
+//! A shard scans one partition at a time, and each page is charged to the background budget. An unreadable row is counted and skipped, so
+//! it blocks neither the tree nor the other rows.
 
 use crate::env::Mono;
 use crate::probe::{Probe, Work};
@@ -17,7 +16,7 @@ use gramme_core::{Key, PartitionId, Record};
 use gramme_storage::{EngineError, Scan};
 use std::time::Duration;
 
-/// Scans the partitions that need it, one after the other, for as long as the shard lives.
+/// Scans the partitions that need it, one at a time, forever.
 pub(crate) async fn for_ever(node: Node) {
     let env = node.0.env.clone();
     while node.0.store.broken().is_none() {
@@ -54,8 +53,7 @@ fn next(node: &Node) -> Option<(PartitionId, Work)> {
     let scrub = Duration::from_millis(node.0.options.upkeep.scrub_ms);
     let count = partitions.len().max(1) as u32;
     let due = |at: usize, p| {
-        // The first scrub of a partition after the start is due at a time that depends on its position in the list, so
-        // that not all partitions are due at once.
+        // The first scrubs after startup are staggered by position in the list, so that they are not all due at once.
         let of_life = Mono::default() + scrub / count * (at as u32 + 1);
         let scanned = trees.with(p, |watched| watched.scanned_at).flatten();
         scanned.map_or(of_life, |scanned| scanned + scrub)
@@ -85,7 +83,7 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
             break;
         }
         after = page.next;
-        // The scan waits for its slice of background work after the page, when the cost is known.
+        // The page is charged to the budget afterwards, when its cost is known.
         node.admission().slice(work, page.cost).await;
     }
     if whole {
@@ -107,13 +105,13 @@ pub(crate) async fn scan(node: &Node, partition: PartitionId, work: Work) -> Res
     Ok(())
 }
 
-/// A page of a partition's rows as the engine shows them.
+/// A page of a partition's rows, as read from the engine.
 pub(crate) struct Rows {
     /// The records that can be read, in order of key.
     pub(crate) rows: Vec<(Key, Record)>,
     /// Rows that cannot be read, or that hold a value which fails its checksum.
     pub(crate) corrupt: Vec<Bytes>,
-    /// Whether no row is missing from `rows` because it cannot be read.
+    /// False if an unreadable row is missing from `rows`.
     pub(crate) whole: bool,
     /// The cost of reading the page, in bytes of background work.
     pub(crate) cost: u64,
@@ -171,7 +169,7 @@ pub(crate) async fn page_within(
     Ok(read)
 }
 
-/// The pause between two checks whether a partition needs a scan.
+/// How often to check whether a partition needs a scan.
 const LOOK: Duration = Duration::from_secs(1);
 /// The pause after a scan that has failed.
 const RETRY: Duration = Duration::from_secs(30);

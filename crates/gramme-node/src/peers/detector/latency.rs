@@ -1,12 +1,12 @@
-//! Measures how long a peer takes to answer one kind of question: percentiles of the last few thousand answers,
-//! and a moving average by which callers choose whom to ask.
+//! Tracks a peer's latency for one kind of request: percentiles over the last few thousand replies, and a moving average for replica
+//! selection.
 
 use crate::env::Mono;
 use crate::window::{blank, micros};
 use hdrhistogram::Histogram;
 use std::time::Duration;
 
-/// Answer times of the last few thousand questions: two histograms that take turns, so that old times are dropped.
+/// The latencies of the last few thousand requests, in two alternating histograms so that old samples age out.
 pub(super) struct Latency {
     young: Histogram<u32>,
     old: Histogram<u32>,
@@ -43,8 +43,8 @@ impl Latency {
         if fuller.is_empty() { 0 } else { fuller.value_at_quantile(quantile) }
     }
 
-    /// The expected time of the next answer, in microseconds. It halves with every second without an answer, so
-    /// that callers try a slow peer again.
+    /// The expected latency of the next reply, in microseconds. It halves with every second without a reply, so that a slow peer is
+    /// eventually tried again.
     pub(super) fn expected_us(&self, now: Mono) -> u64 {
         let quiet_s = now.since(self.answered_at).as_secs().min(63);
         (self.average_us >> quiet_s).max(1)

@@ -1,5 +1,5 @@
-//! Finds peers that answer, but slowly or with errors. It compares a peer's answer times and errors with those of its
-//! neighbours (the other peers in its zone). If a peer has none, it compares with the peer's own best times.
+//! Detects degraded peers, which reply but slowly or with errors. A peer's latency and error rate are compared with those of its neighbours
+//! (the other peers in its zone). Without neighbours, the baseline is the peer's own best latency.
 //!
 //! The verdict is slow on purpose: it takes ten bad seconds to degrade a peer and ten good ones to restore it, so
 //! that the peer does not alternate between the two. A degraded peer is also restored if there is no evidence about
@@ -9,12 +9,12 @@ use crate::window::{blank, micros};
 use hdrhistogram::Histogram;
 use std::time::Duration;
 
-/// The measurements of one peer in the present part of two seconds, and the verdicts on the parts before.
+/// A peer's measurements in the current two-second interval, and the verdicts on earlier intervals.
 pub(super) struct Slowness {
     times: [Histogram<u32>; 2],
     asked: u64,
     failed: u64,
-    /// The peer's best 99th percentile for each kind of question. It rises slowly, so that it can follow a real change.
+    /// The peer's best 99th percentile for each kind of request. It rises slowly, so that it can follow a real change.
     best_us: [u64; 2],
     bad_parts: u32,
     good_parts: u32,
@@ -22,12 +22,12 @@ pub(super) struct Slowness {
     degraded: bool,
 }
 
-/// The figures of one peer in one part.
+/// The statistics of one peer in one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Part {
-    /// The 99th percentile for each kind of question, in microseconds; `None` if there were too few answers to say.
+    /// The 99th percentile for each kind of request, in microseconds; `None` if there were too few replies.
     pub(super) p99_us: [Option<u64>; 2],
-    /// How many of a hundred questions failed; `None` if there were too few.
+    /// The percentage of requests that failed; `None` if there were too few.
     pub(super) failed_percent: Option<u64>,
     best_us: [u64; 2],
 }
@@ -77,8 +77,8 @@ impl Slowness {
         part
     }
 
-    /// Takes the verdict on the peer's last part; `None` if there was too little evidence. Returns whether the peer
-    /// has become degraded or has been restored.
+    /// Records the verdict on the last interval, which is `None` if there was too little evidence. Returns whether the peer has become
+    /// degraded or has been restored.
     pub(super) fn judge(&mut self, bad: Option<bool>) -> bool {
         match bad {
             Some(true) => (self.bad_parts, self.good_parts, self.blank_parts) = (self.bad_parts + 1, 0, 0),
@@ -95,7 +95,7 @@ impl Slowness {
     }
 }
 
-/// Whether a peer's part is much worse than those of its neighbours; `None` if there is too little evidence.
+/// Whether a peer did much worse than its neighbours in an interval; `None` if there is too little evidence.
 pub(super) fn is_bad(part: &Part, neighbours: &[Part]) -> Option<bool> {
     let mut verdict = None;
     for kind in 0..2 {
@@ -113,7 +113,7 @@ pub(super) fn is_bad(part: &Part, neighbours: &[Part]) -> Option<bool> {
     verdict
 }
 
-/// Returns the median; of two values in the middle, the lower one.
+/// Returns the median, or the lower of the two middle values.
 fn median(values: impl Iterator<Item = u64>) -> Option<u64> {
     let mut values: Vec<u64> = values.collect();
     values.sort_unstable();
@@ -121,16 +121,15 @@ fn median(values: impl Iterator<Item = u64>) -> Option<u64> {
 }
 
 pub(super) const PART: Duration = Duration::from_secs(2);
-/// A peer becomes degraded after this many bad parts in a row, and is restored after this many good ones: ten
-/// seconds.
+/// A peer becomes degraded after this many consecutive bad intervals (ten seconds), and is restored after as many good ones.
 const PARTS_TO_TURN: u32 = 5;
-/// The number of parts without evidence after which a degraded peer is restored.
+/// The number of intervals without evidence after which a degraded peer is restored.
 const PARTS_BLANK: u32 = 15;
 const SAMPLES_MIN: u64 = 5;
 const TIMES_SLOWER: u64 = 10;
 /// A smaller 99th percentile is never bad, however much faster the neighbours are.
 const SLOW_US_MIN: u64 = 5_000;
-/// A smaller percentage of failures is never bad, however few questions fail elsewhere.
+/// A lower failure percentage is never bad, however few requests fail elsewhere.
 const FAILED_PERCENT_MIN: u64 = 10;
 const BEST_CREEPS: u64 = 64;
 
@@ -147,13 +146,13 @@ mod tests {
         let neighbours = [reads_take(900), reads_take(1_000), reads_take(40_000)];
         assert_eq!(is_bad(&reads_take(10_001), &neighbours), Some(true));
         assert_eq!(is_bad(&reads_take(10_000), &neighbours), Some(false));
-        assert_eq!(is_bad(&Part::default(), &neighbours), None, "of whom nothing was asked nothing is said");
+        assert_eq!(is_bad(&Part::default(), &neighbours), None, "no verdict without requests");
     }
 
     #[test]
     fn a_peer_without_neighbours_is_held_against_its_own_best() {
         let far = Part { best_us: [80_000, 0], ..reads_take(90_000) };
-        assert_eq!(is_bad(&far, &[]), Some(false), "a far zone is no illness");
+        assert_eq!(is_bad(&far, &[]), Some(false), "a distant zone is not degraded");
         let near = Part { best_us: [500, 0], ..reads_take(90_000) };
         assert_eq!(is_bad(&near, &[]), Some(true));
     }
@@ -172,7 +171,7 @@ mod tests {
         assert!(!(1..PARTS_TO_TURN).any(|_| slowness.judge(Some(true))));
         assert!(slowness.judge(Some(true)));
         assert!(slowness.degraded());
-        // One good part between bad ones does not restore the peer.
+        // One good interval between bad ones does not restore the peer.
         slowness.judge(Some(false));
         slowness.judge(Some(true));
         assert!(!(1..PARTS_TO_TURN).any(|_| slowness.judge(Some(false))));

@@ -43,9 +43,9 @@ fn silence_makes_suspect_then_down_and_a_word_makes_up() {
 fn one_open_question_and_not_a_word_since_is_enough() {
     let mut detector = connected_at(0);
     detector.asked(PEER, Question::Read, at(100));
-    assert!(detector.listen(at(115)).is_empty(), "its patience is not over");
+    assert!(detector.listen(at(115)).is_empty(), "the timeout has not passed");
     assert_eq!(detector.listen(at(125)), [PEER]);
-    assert!(detector.listen(at(126)).is_empty(), "that is news only once");
+    assert!(detector.listen(at(126)).is_empty(), "it is reported only once");
     assert!(detector.is_silent(PEER));
     assert_eq!(detector.health(PEER, at(126)), Health::Suspect);
 }
@@ -117,8 +117,7 @@ fn a_peer_that_left_much_unanswered_is_tried_again_after_a_while() {
     assert_eq!(detector.health(PEER, at(1_600)), Health::Suspect, "and one more silence is enough");
 }
 
-/// In each of `count` parts of two seconds, every peer answers ten reads: `PEER` after `slow_ms`, its neighbours
-/// after 1 ms.
+/// Simulates `count` two-second intervals in which every peer replies to ten reads: `PEER` after `slow_ms`, its neighbours after 1 ms.
 fn parts(detector: &mut Detector, from_s: u64, count: u64, slow_ms: u64) -> Vec<(NodeId, bool)> {
     let mut changed = Vec::new();
     for part in 0..count {
@@ -137,7 +136,7 @@ fn parts(detector: &mut Detector, from_s: u64, count: u64, slow_ms: u64) -> Vec<
 #[test]
 fn a_peer_much_slower_than_its_neighbours_is_demoted_and_comes_back_when_it_is_well() {
     let mut detector = connected_at(0);
-    assert_eq!(parts(&mut detector, 2, 10, 9), [], "nine times slower is no illness");
+    assert_eq!(parts(&mut detector, 2, 10, 9), [], "nine times slower is not degraded");
     assert_eq!(parts(&mut detector, 22, 4, 50), [], "nor is a bad moment");
     assert_eq!(parts(&mut detector, 30, 1, 50), [(PEER, true)]);
     assert!(detector.is_degraded(PEER));
@@ -163,11 +162,11 @@ fn a_node_whose_own_timers_are_late_is_more_patient_first() {
     detector.own_delay(Duration::from_millis(120));
     detector.asked(PEER, Question::Read, at(100));
     assert!(detector.listen(at(150)).is_empty());
-    assert_eq!(detector.listen(at(161)), [PEER], "patient, not blind");
+    assert_eq!(detector.listen(at(161)), [PEER], "the longer timeout still fires");
     detector.heard(PEER, at(162));
     (0..4).for_each(|_| detector.own_delay(Duration::from_millis(1)));
     detector.asked(PEER, Question::Read, at(500));
-    assert_eq!(detector.listen(at(521)), [PEER], "and as quick as ever when it is well");
+    assert_eq!(detector.listen(at(521)), [PEER], "the timeout returns to normal");
 }
 
 #[test]
