@@ -1,5 +1,5 @@
-//! `gramme completions`: prints the script with which a shell completes the arguments. Packages also get the manual
-//! pages here, since both are made of the definitions of the commands.
+//! `gramme completions`: prints a shell completion script. It also writes the man pages for packages, since both are generated from the
+//! command definitions.
 
 use crate::arguments::Arguments;
 use crate::support::failure::Failure;
@@ -16,7 +16,7 @@ pub(crate) struct Completions {
     /// The shell
     #[arg(required_unless_present = "manual", ignore_case = true)]
     shell: Option<Shell>,
-    /// Write a manual page for each command into this directory
+    /// Write a man page for each command to this directory
     #[arg(long, value_name = "DIR", conflicts_with = "shell", value_parser = crate::support::paths::whole())]
     manual: Option<PathBuf>,
 }

@@ -1,6 +1,5 @@
-//! `gramme cluster join`, `leave`, `replace`, `weight`, `zone` and `clear` stage changes. All nodes know a staged
-//! change within moments, but none carries it out before `gramme cluster commit`. `abort` returns to the layout before
-//! a committed change.
+//! `gramme cluster join`, `leave`, `replace`, `weight`, `zone` and `clear`: edit the staged changes. A staged change reaches all nodes
+//! within moments, but takes effect only after `gramme cluster commit`. `abort` returns to the layout before a committed change.
 
 use crate::ops::status::word;
 use crate::support::failure::Failure;
@@ -16,13 +15,13 @@ use std::future::Future;
     after_help = "Examples:\n  gramme cluster join n4\n  gramme cluster join n4 --weight 2 --zone rack-b"
 )]
 pub(super) struct Join {
-    /// A node that asks to join, by name or id; `gramme status` lists them
+    /// A node that is asking to join, by name or id; `gramme status` lists them
     #[arg(value_name = "NODE")]
     who: String,
-    /// Its share of the data, relative to the others' [default: 1]
+    /// Its share of the data, relative to the other nodes [default: 1]
     #[arg(long, value_name = "W", value_parser = clap::value_parser!(u32).range(1..))]
     weight: Option<u32>,
-    /// The zone, whose nodes may fail together [default: the one in its settings]
+    /// Its zone: a failure domain, such as a rack [default: the one in its settings]
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
     #[command(flatten)]
@@ -37,7 +36,7 @@ pub(super) struct Leave {
     /// The member, by name or id
     #[arg(value_name = "NODE")]
     who: String,
-    /// The member is lost for good: no node waits for it, and data that only it had is given up
+    /// The member is permanently lost: no node waits for it, and data that only it had is abandoned
     #[arg(long)]
     lost: bool,
     #[command(flatten)]
@@ -46,12 +45,12 @@ pub(super) struct Leave {
 
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  gramme cluster replace n3 n4\n\nA member that is down is taken for lost for good."
+    after_help = "Example:\n  gramme cluster replace n3 n4\n\nA member that is down is treated as permanently lost."
 )]
 pub(super) struct Replace {
     /// The member that leaves, by name or id
     old: String,
-    /// The node that joins; it must ask to join
+    /// The node that replaces it; it must be asking to join
     new: String,
     /// Replace the member even if it is up; it then hands over its data
     #[arg(long)]
@@ -66,7 +65,7 @@ pub(super) struct Weight {
     /// The member, by name or id
     #[arg(value_name = "NODE")]
     who: String,
-    /// Its share of the data, relative to the others'
+    /// Its share of the data, relative to the other nodes
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     weight: u32,
     #[command(flatten)]
@@ -79,7 +78,7 @@ pub(super) struct Zone {
     /// The member, by name or id
     #[arg(value_name = "NODE")]
     who: String,
-    /// The zone, whose nodes may fail together
+    /// Its zone: a failure domain, such as a rack
     zone: String,
     #[command(flatten)]
     how: How,
@@ -94,14 +93,14 @@ pub(super) struct Clear {
 
 #[derive(Args)]
 #[command(
-    after_help = "Example:\n  gramme cluster abort\n\nReads went by that layout all along, so nothing is lost."
+    after_help = "Example:\n  gramme cluster abort\n\nReads have used the previous layout all along, so nothing is lost."
 )]
 pub(super) struct Abort {
     #[command(flatten)]
     how: How,
 }
 
-/// The nodes to ask, and the form of the output.
+/// The nodes to contact, and the output format.
 #[derive(Args)]
 pub(super) struct How {
     /// Print the ring as JSON
@@ -178,7 +177,7 @@ impl How {
     }
 }
 
-/// Returns what came of a leave. One of a node that was removed already, and is lost, needs no commit.
+/// Renders the result of `leave`. Marking an already removed node as lost takes effect without a commit.
 fn left(layout: &Json, who: &str) -> String {
     let staged = layout["staged"].as_array().map_or(&[][..], Vec::as_slice);
     if staged.iter().any(|one| one["name"] == who || one["node"] == who) {
@@ -187,7 +186,7 @@ fn left(layout: &Json, who: &str) -> String {
     format!("{who} was removed already, and is given up now: no node waits for it any more")
 }
 
-/// Returns the list of staged changes.
+/// Renders the list of staged changes.
 fn screen(layout: &Json) -> String {
     let staged = layout["staged"].as_array().map_or(&[][..], Vec::as_slice);
     if staged.is_empty() {

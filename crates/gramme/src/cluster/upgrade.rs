@@ -1,5 +1,4 @@
-//! `gramme cluster upgrade`: shows which release each node runs, and lets the cluster use the formats of the newest
-//! one.
+//! `gramme cluster upgrade`: shows which release each node runs, and enables the newest release's formats.
 
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
@@ -10,13 +9,13 @@ use std::io::{BufRead, IsTerminal};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme cluster upgrade          show who runs what, and ask\n  gramme cluster upgrade --yes    do not ask\n\nUntil then every node can go back to the release before. docs/upgrade.md has all steps."
+    after_help = "Examples:\n  gramme cluster upgrade          show each node's release, and ask\n  gramme cluster upgrade --yes    do not ask\n\nUntil you confirm, any node can roll back to the previous release. docs/upgrade.md lists all steps."
 )]
 pub(super) struct Upgrade {
-    /// Do it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Print as JSON; without --yes this only shows how things are
+    /// Print as JSON; without --yes, only show the current state
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -58,7 +57,7 @@ fn screen(status: &Json) -> String {
     format!("{}\n\n{news}", lines(&rows))
 }
 
-/// Asks the user. Without a terminal nobody can answer.
+/// Asks the user for confirmation. Returns false if stdin is not a terminal.
 fn is_wanted() -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
         print_line("Nothing was changed: add --yes to use the new formats.")?;

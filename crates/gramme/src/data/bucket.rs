@@ -1,5 +1,5 @@
-//! `gramme bucket`: shows and changes the settings of buckets. Buckets need no creation; without settings, a bucket
-//! has the defaults.
+//! `gramme bucket`: lists and deletes buckets, and shows and changes their settings. Buckets do not have to be created: one without
+//! settings uses the defaults.
 
 use crate::support::failure::Failure;
 use crate::support::nodes::Nodes;
@@ -19,13 +19,13 @@ pub(crate) struct Bucket {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Show the names of all buckets
+    /// List all buckets
     #[command(visible_alias = "list", after_help = "Example:\n  gramme bucket ls")]
     Ls(Ls),
     /// Show the settings of a bucket
     #[command(after_help = "Example:\n  gramme bucket get carts")]
     Get(Get),
-    /// Change some settings of a bucket; the others stay
+    /// Change the given settings of a bucket, and keep the others
     #[command(after_help = "Example:\n  gramme bucket set sessions mode=lww ttl=3600")]
     Set(Set),
     /// Delete all keys of a bucket, and its settings
@@ -49,7 +49,7 @@ struct Ls {
 struct Rm {
     /// The bucket
     bucket: String,
-    /// Do delete the keys; without this they are only counted
+    /// Really delete the keys; without this they are only counted
     #[arg(long)]
     yes: bool,
     /// Print as JSON
@@ -145,7 +145,7 @@ fn show(settings: &Json, json: bool) -> Result<(), Failure> {
     }
 }
 
-/// Reads settings. Values that look like numbers or booleans become JSON numbers or booleans; all others become text.
+/// Parses `NAME=VALUE` pairs. Values that look like numbers, booleans or `null` get that JSON type; all others become strings.
 fn read(settings: &[String]) -> Result<Json, Failure> {
     let mut all = Map::new();
     for setting in settings {

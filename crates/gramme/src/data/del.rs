@@ -1,4 +1,4 @@
-//! `gramme del`: deletes a key. A delete is a write of its own, which later writers see.
+//! `gramme del`: deletes a key. A delete is itself a write, which later writers see.
 
 use crate::data::keys::KeyArguments;
 use crate::data::put::as_json;
@@ -11,21 +11,21 @@ use serde_json::json;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme del carts u42\n  gramme del carts u42 --context \"$(gramme get carts u42 --context)\"\n\nWithout --context it deletes what a read sees at that moment; deleting what is not there is no\nerror."
+    after_help = "Examples:\n  gramme del carts u42\n  gramme del carts u42 --context \"$(gramme get carts u42 --context)\"\n\nWithout --context it deletes the versions that a read sees at that moment. Deleting a missing key\nis not an error."
 )]
 pub(crate) struct Del {
     #[command(flatten)]
     key: KeyArguments,
-    /// Delete exactly what the reader of this context saw; later writes stay
+    /// Delete exactly the versions that this context covers; later writes are kept
     #[arg(long, value_name = "CONTEXT")]
     context: Option<String>,
     /// Override the bucket's settings for this write, such as "w=all; timeout=2s"
     #[arg(long, value_name = "TEXT")]
     consistency: Option<String>,
-    /// Print on stderr which nodes were asked, and when each answered
+    /// Print on stderr which nodes were contacted, and when each replied
     #[arg(long)]
     explain: bool,
-    /// Print the new context, the acknowledgements and the node that answered, as JSON
+    /// Print the new context, the acknowledgements and the responding node as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -1,9 +1,8 @@
-//! `gramme export`: writes every row of a bucket. The rows come from one node, and from another one if that node
-//! fails.
+//! `gramme export`: writes all keys of a bucket as rows. It streams them from one node, and fails over to another.
 //!
-//! A key with several siblings does not fit into one row. The command counts such keys, names them and leaves them out,
-//! and its exit code shows that. `--format entries` leaves nothing out: it writes each key with all its siblings, their
-//! types, bytes, metadata and expiry. `import` stores such entries again.
+//! A key with several siblings does not fit in a row. Such keys are counted, reported and skipped, and the exit code says so.
+//! `--format entries` is lossless: it writes each key with all its siblings, including their types, bytes, metadata and expiry. `import`
+//! can restore those entries.
 
 mod sink;
 
@@ -26,15 +25,15 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > everything.jsonl     import gives back all of it\n\nOnly --format entries keeps every type, byte, score and expiry. Other formats take JSON objects,\nhashes and sorted sets, and leave out what they would have to change.\n\nRows come in the order of the ring. A key with several siblings is named on stderr and left out,\nexcept from --format entries; the exit code is 3 if there was one, 1 if something else could not\nbe written."
+    after_help = "Examples:\n  gramme export packages --format tsv --out packages.tsv\n  gramme export packages | jq .name\n  gramme export packages --columns name,version --out packages.csv\n  gramme export carts --format entries > everything.jsonl     import restores all of it\n\nOnly --format entries keeps every type, byte, score and expiry. Other formats take JSON objects,\nhashes and sorted sets, and skip values that they cannot represent exactly.\n\nRows are in ring order. A key with several siblings is reported on stderr and skipped, except with\n--format entries. The exit code is 3 if there was such a key, and 1 if anything else could not be\nwritten."
 )]
 pub(crate) struct Export {
     /// The bucket
     bucket: String,
-    /// How to write rows [default: what the name of --out says, else jsonl]
+    /// The output format [default: from the extension of --out, else jsonl]
     #[arg(long, ignore_case = true)]
     format: Option<Format>,
-    /// The file; it appears when it is complete [default: stdout]
+    /// The output file, which appears only once it is complete [default: stdout]
     #[arg(long, value_name = "FILE", value_parser = crate::support::paths::whole())]
     out: Option<PathBuf>,
     /// Only keys with this prefix
@@ -43,17 +42,17 @@ pub(crate) struct Export {
     /// Only these columns, in this order [default: all; in TSV and CSV those of the first row]
     #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
     columns: Vec<String>,
-    /// In TSV and CSV, put no apostrophe before fields that a spreadsheet would run as formulas
+    /// In TSV and CSV, do not put an apostrophe before fields that a spreadsheet would run as formulas
     #[arg(long)]
     verbatim: bool,
-    /// Print the count as JSON on stderr, and no progress
+    /// Print the totals as JSON on stderr, and no progress
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     nodes: Nodes,
 }
 
-/// How many keys were read, written and left out.
+/// How many keys were read, written and skipped.
 #[derive(Default)]
 struct Count {
     keys: u64,
@@ -61,16 +60,16 @@ struct Count {
     written: u64,
     conflicts: u64,
     failed: u64,
-    /// The number of failed keys that a node of an earlier release could not list exactly.
+    /// Failed keys that a node of an earlier release could not list losslessly.
     inexact: u64,
-    /// The number of rows that were collections, which the file does not say.
+    /// Rows that came from collections. The file does not record their type.
     collections: u64,
-    /// The number of rows whose value expires or has metadata, which the file does not contain.
+    /// Rows that lost their TTL or metadata, which the file cannot hold.
     bare: u64,
-    /// The number of fields that got an apostrophe, because they look like formulas.
+    /// Fields that were prefixed with an apostrophe because they look like formulas.
     formulas: u64,
     reasons: Vec<String>,
-    /// Columns that the user chose and that no row has.
+    /// Requested columns that no row has.
     unseen: Vec<String>,
 }
 
@@ -108,8 +107,7 @@ impl Export {
         if let (Some(partial), Some(out)) = (&partial, &self.out) {
             match &whole {
                 Ok(()) => std::fs::rename(partial, out).map_err(|e| Failure::io("cannot write", out, &e))?,
-                // A partial file must not look like an export. The caller gets the error of the export, not one of
-                // this removal.
+                // A partial file must not look like an export. Return the export's error, and ignore any from this removal.
                 Err(_) => drop(std::fs::remove_file(partial)),
             }
         }
@@ -267,5 +265,5 @@ fn partial_of(out: &Path) -> PathBuf {
     name.into()
 }
 
-/// The most keys that are named with a reason.
+/// The maximum number of skipped keys that are listed with a reason.
 const REASONS_MAX: usize = 10;

@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 pub(crate) struct Get {
     #[command(flatten)]
     key: KeyArguments,
-    /// Print every version with its context as JSON, even if there is only one
+    /// Print all versions and their context as JSON, even if there is only one
     #[arg(long, visible_alias = "json")]
     siblings: bool,
     /// Print the sibling with this id
@@ -27,13 +27,13 @@ pub(crate) struct Get {
     /// Print only the context, for a later put or del
     #[arg(long, conflicts_with_all = ["siblings", "sibling"])]
     context: bool,
-    /// Answer only with a state that covers this context, so that you read your own writes
+    /// Only return a state that includes this context, so that you read your own writes
     #[arg(long, value_name = "CONTEXT")]
     min: Option<String>,
     /// Override the bucket's settings for this read, such as "r=all; timeout=2s"
     #[arg(long, value_name = "TEXT")]
     consistency: Option<String>,
-    /// Print on stderr which nodes were asked, and when each answered
+    /// Print on stderr which nodes were contacted, and when each replied
     #[arg(long)]
     explain: bool,
     #[command(flatten)]
@@ -104,7 +104,7 @@ impl Get {
         }
     }
 
-    /// Warns if the JSON view of a collection may differ from what it holds. Earlier releases show infinite scores as `null`.
+    /// Warns if a collection's JSON view may be lossy. Earlier releases show infinite scores as `null`.
     async fn warn_of_replacements(
         &self,
         client: &Client,
@@ -142,7 +142,7 @@ impl Get {
     }
 }
 
-/// Returns the beginnings of the first siblings, and what to do about all of them.
+/// Describes a conflict: a preview of the first siblings, and how to resolve them.
 fn conflict(name: &str, several: &Siblings) -> String {
     let siblings = &several.siblings;
     let mut text = format!("{name} has {} siblings, written without knowing of each other:", siblings.len());
@@ -158,7 +158,7 @@ fn conflict(name: &str, several: &Siblings) -> String {
     text
 }
 
-/// Returns siblings in the same form in which nodes return them.
+/// Formats siblings as JSON, in the same shape as a node's response.
 pub(crate) fn as_json(several: &Siblings) -> Json {
     let siblings: Vec<Json> = several.siblings.iter().map(sibling_json).collect();
     json!({ "context": several.context.as_str(), "siblings": siblings })
@@ -179,7 +179,7 @@ fn sibling_json(sibling: &Sibling) -> Json {
     json
 }
 
-/// Returns the beginning of a value, on one line.
+/// Returns the start of a value, on one line.
 fn glimpse(sibling: &Sibling) -> String {
     let Some(bytes) = &sibling.bytes else {
         return "(deleted)".to_string();
@@ -193,7 +193,7 @@ fn glimpse(sibling: &Sibling) -> String {
 
 const REPLACEMENT: char = '\u{fffd}';
 const GLIMPSE_CHARS: usize = 60;
-/// The most siblings that a message lists.
+/// The maximum number of siblings that a message lists.
 const SHOWN_MAX: usize = 10;
 
 #[cfg(test)]

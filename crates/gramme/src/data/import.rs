@@ -1,8 +1,7 @@
-//! `gramme import`: stores each row of a file as a JSON object under its key, and each entry as it was exported.
+//! `gramme import`: stores each row of a file as a JSON object under its key, and restores exported entries as they were.
 //!
-//! If a file cannot be read to its end, nothing of it is stored. The command writes each row with the context of what
-//! its key held before, so that the row replaces that. So importing a file twice leaves one sibling. Rows of the same
-//! key are stored one after the other, in the order of the file.
+//! If a file cannot be parsed to the end, nothing is stored. Each row is written with the context of its key's current value, which it
+//! therefore replaces, so importing a file twice leaves one sibling. Rows with the same key are stored sequentially, in file order.
 
 mod count;
 mod input;
@@ -35,47 +34,47 @@ use tokio::task::JoinSet;
 #[derive(Args)]
 #[command(
     override_usage = "gramme import [OPTIONS] --bucket <BUCKET> --key <COLUMN> <FILE>\n       gramme import [OPTIONS] redis://<HOST>:<PORT>\n       gramme import [OPTIONS] <DUMP>.rdb",
-    after_help = "Examples:\n  gramme import packages.tsv --bucket packages --key name\n  gramme import - --format jsonl --bucket events --key id < events.jsonl\n  gramme import users.csv --bucket users --columns id,name,mail --key id      without a header\n  gramme import everything.jsonl --bucket carts      what `export --format entries` wrote\n  gramme import redis://10.0.0.9:6379        all keys of a running Redis\n  gramme import dump.rdb                     all keys of a dump of Redis\n\nEach row is stored as a JSON object, its columns in order, and replaces what is there, so that\nimporting twice leaves one version. The exit code is 1 if any row failed; import the file again\nto store what is missing.\n\nFor Redis, the exit code is 0 only if both sides are equal, apart from what --accept names."
+    after_help = "Examples:\n  gramme import packages.tsv --bucket packages --key name\n  gramme import - --format jsonl --bucket events --key id < events.jsonl\n  gramme import users.csv --bucket users --columns id,name,mail --key id      without a header\n  gramme import everything.jsonl --bucket carts      what `export --format entries` wrote\n  gramme import redis://10.0.0.9:6379        all keys of a running Redis\n  gramme import dump.rdb                     all keys of a Redis dump\n\nEach row is stored as a JSON object, with its columns in order. It replaces the current value, so\nimporting twice leaves one version. The exit code is 1 if any row failed; import the file again\nto store what is missing.\n\nFor Redis, the exit code is 0 only if both sides are equal, apart from differences allowed by --accept."
 )]
 pub(crate) struct Import {
-    /// The file, or - for stdin, or the address of a server whose keys to copy
+    /// The file, - for stdin, or the address of a Redis server to copy
     file: PathBuf,
-    /// The bucket; it needs no creation
+    /// The bucket; it does not have to exist yet
     #[arg(long, default_value = "", hide_default_value = true)]
     bucket: String,
-    /// The column that holds the key, or in JSON a field within another, such as user.id; entries have keys of their own
+    /// The column that holds the key, or in JSON a nested field such as user.id; entries already have keys
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
-    /// How the file holds rows [default: what its name says]
+    /// The file's format [default: from its extension]
     #[arg(long, ignore_case = true)]
     format: Option<Format>,
-    /// The names of the columns of a TSV or CSV file that has no header
+    /// The column names of a TSV or CSV file that has no header
     #[arg(long, value_name = "A,B,C", value_delimiter = ',')]
     columns: Vec<String>,
-    /// The member that holds the rows, if the file is one JSON object around them, such as features in GeoJSON
+    /// The field that holds the rows, if the file is a single JSON object, such as features in GeoJSON
     #[arg(long, value_name = "NAME")]
     rows: Option<String>,
-    /// The character between the fields of TSV or CSV, or tab [default: , ; tab or |, whichever the header has]
+    /// The field separator of TSV or CSV: a character, or tab [default: , ; tab or |, whichever the header has]
     #[arg(long, value_name = "CHAR", value_parser = separator)]
     separator: Option<u8>,
-    /// In CSV, a backslash before a quote, a separator or a backslash makes it part of the field
+    /// In CSV, a backslash escapes a quote, a separator or another backslash
     #[arg(long)]
     backslashes: bool,
-    /// In TSV and CSV, keep an apostrophe before a formula; export puts one there
+    /// In TSV and CSV, keep the apostrophe that export puts before a formula
     #[arg(long)]
     verbatim: bool,
-    /// How the file encodes text, such as windows-1252 [default: UTF-8, or UTF-16 if it shows]
+    /// The file's text encoding, such as windows-1252 [default: UTF-8, or UTF-16 if detected]
     #[arg(long, value_name = "NAME", value_parser = rows::encoding)]
     encoding: Option<&'static Encoding>,
     #[command(flatten)]
     redis: redis::Options,
-    /// Parse the dump for another process of this command
+    /// Run as the child process that parses a dump
     #[arg(long, hide = true)]
     parse_dump: bool,
-    /// How many rows to store at a time
+    /// How many rows to store concurrently
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
-    /// Print the count as JSON, and no progress
+    /// Print the totals as JSON, and no progress
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -136,7 +135,7 @@ impl Import {
     fn refuse_flags_of_rows(&self) -> Result<(), Failure> {
         if !self.bucket.is_empty() || self.key.is_some() || self.format.is_some() {
             return Err(Failure::usage(
-                "a server's keys come with their names, into the buckets of its databases: leave out --bucket, --key and --format",
+                "Redis keys keep their names, and go into the bucket of their database: leave out --bucket, --key and --format",
             ));
         }
         Ok(())
@@ -179,8 +178,8 @@ impl Import {
         }
     }
 
-    /// Reads the file to its end before anything is stored, to refuse a file whose rows cannot be told apart. Returns
-    /// whether it has collections.
+    /// Parses the whole file before anything is stored, to reject a file that cannot be split into rows. Returns whether it contains
+    /// collections.
     fn look_through(&self, format: Format) -> Result<bool, Failure> {
         let input = Input::open(&self.file)?;
         let (bytes, passed) = (input.bytes, input.passed.clone());
@@ -238,8 +237,7 @@ impl Import {
                 }
             };
             count.repeated += u64::from(!seen.insert(&row.key));
-            // If two rows have the same key, the second must wait. Otherwise it would not find what the first one
-            // writes.
+            // A row must wait for an earlier row with the same key, or it would not see that row's write.
             while under_way.tasks.len() >= self.concurrency.into()
                 || under_way.bytes > IMPORT_BYTES_MAX
                 || under_way.keys.contains(&row.key)
@@ -283,7 +281,7 @@ struct UnderWay {
 }
 
 impl UnderWay {
-    /// Waits until one row is stored or has failed; returns false if there is none.
+    /// Waits for one row to succeed or fail. Returns false if none is in flight.
     async fn end_one(&mut self, count: &mut Count) -> bool {
         match self.tasks.join_next().await {
             None => return false,
@@ -298,8 +296,7 @@ impl UnderWay {
     }
 }
 
-/// The keys so far, as 128-bit hashes. Each needs 16 bytes, and two keys with one hash are less likely than a broken
-/// disk.
+/// A set of keys, stored as 128-bit hashes. Each takes 16 bytes, and a collision is less likely than a disk failure.
 #[derive(Default)]
 struct Seen {
     hashers: [RandomState; 2],
@@ -321,7 +318,7 @@ impl Seen {
     }
 }
 
-/// Refuses columns of which two have one name.
+/// Rejects duplicate column names.
 pub(crate) fn no_twins(columns: &[String]) -> Result<(), Failure> {
     match columns.iter().enumerate().find(|(at, name)| columns[..*at].contains(name)) {
         Some((_, twice)) => Err(Failure::usage(format!("--columns names {twice:?} twice"))),
@@ -329,7 +326,7 @@ pub(crate) fn no_twins(columns: &[String]) -> Result<(), Failure> {
     }
 }
 
-/// Reads a separator as the user typed it.
+/// Parses `--separator`.
 fn separator(typed: &str) -> Result<u8, String> {
     match typed.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
@@ -340,5 +337,5 @@ fn separator(typed: &str) -> Result<u8, String> {
 
 /// For files larger than this, the user is told that the file is read twice.
 const LONG_BYTES: u64 = 16 << 20;
-/// After this many failures in a row the import stops, because the cluster is probably out of reach.
+/// The import stops after this many consecutive failures, because the cluster is probably unreachable.
 const FAILURES_IN_A_ROW_MAX: u64 = 100;

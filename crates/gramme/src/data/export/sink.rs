@@ -1,4 +1,4 @@
-//! Writes one key in the chosen format, or says why the format cannot hold it.
+//! Writes one key in the chosen format, or reports why the format cannot represent it.
 
 use crate::data::rows::{Writer, entry_values, may_be_collection};
 use crate::support::failure::Failure;
@@ -12,9 +12,9 @@ pub(super) enum Sink {
     Entries(Box<dyn Write>),
 }
 
-/// What became of a key.
+/// The result of exporting one key.
 pub(super) enum Outcome {
-    /// The output has the key, except for what the flags name.
+    /// The key was written. The flags say what was lost.
     Written {
         loses_attributes: bool,
         loses_type: bool,
@@ -22,7 +22,7 @@ pub(super) enum Outcome {
     /// The key has this many siblings, and a row holds one value.
     Siblings(usize),
     Refused(String),
-    /// A node of an earlier release has listed the key, and has not given all of it.
+    /// The key was listed by a node of an earlier release, which did not return it losslessly.
     Inexact(String),
 }
 
@@ -53,8 +53,8 @@ impl Sink {
         }
     }
 
-    /// Earlier releases list a collection as JSON text without its type. They write U+FFFD for bytes that are not UTF-8,
-    /// and `null` for infinite scores. Only a read of the key tells such a value from a string.
+    /// Earlier releases list a collection as JSON text without its type, with U+FFFD for invalid UTF-8 and `null` for infinite scores. Only
+    /// a read of the key can distinguish such a value from a string.
     async fn loss_by_earlier_release(
         &self,
         client: &Client,
@@ -85,7 +85,7 @@ impl Sink {
         Ok(kind.map(|kind| format!("it is a {kind}, which its node cannot list exactly")))
     }
 
-    /// Returns how many fields got an apostrophe, because they look like formulas.
+    /// Returns how many fields were prefixed with an apostrophe because they look like formulas.
     pub(super) fn formulas(&self) -> u64 {
         match self {
             Sink::Rows(rows) => rows.formulas,
@@ -93,7 +93,7 @@ impl Sink {
         }
     }
 
-    /// Completes the output. Returns the columns that the user chose and that no row has.
+    /// Finishes the output. Returns the requested columns that no row has.
     pub(super) fn finish(self) -> io::Result<Vec<String>> {
         match self {
             Sink::Rows(rows) => rows.finish().map(|(_, unseen)| unseen),

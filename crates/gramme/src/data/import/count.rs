@@ -1,4 +1,4 @@
-//! The results of an import. A row counts as stored only if the cluster has acknowledged it.
+//! Counts and reports the results of an import. A row counts as stored only once the cluster has acknowledged it.
 
 use crate::data::keys::readable;
 use crate::data::rows::BadRow;
@@ -11,20 +11,20 @@ use std::time::Duration;
 use super::reasons::Reasons;
 use super::store::{Became, Tried};
 
-/// How many rows were stored, left out and refused.
+/// How many rows were stored, skipped and rejected.
 #[derive(Debug, Default)]
 pub(super) struct Count {
-    /// The number of rows that were read, including bad ones.
+    /// Rows read, including invalid ones.
     pub(super) rows: u64,
     stored: u64,
-    /// The number of rows that the first node could not store, but a second one did.
+    /// Rows that failed on the first node, and succeeded on a second.
     retried: u64,
-    /// The number of rows whose key an earlier row in the file has already.
+    /// Rows whose key already appeared earlier in the file.
     pub(super) repeated: u64,
-    /// The number of entries that were left out because all their values had expired.
+    /// Entries that were skipped because all their values had expired.
     expired: u64,
     reasons: Reasons,
-    /// The number of failed rows that can never be stored, because the file has an error there.
+    /// Failed rows that are invalid in the file, so that a retry cannot help.
     pub(super) bad: u64,
     /// How many rows have failed since the last stored one.
     pub(super) failed_in_a_row: u64,
@@ -57,7 +57,7 @@ impl Count {
         self.reasons.add(reason);
     }
 
-    /// Prints the results, with `json` as JSON.
+    /// Prints the results, as text or JSON.
     pub(super) fn tell(&self, bucket: &str, time: Duration, json: bool) -> Result<(), Failure> {
         if json {
             return print_json(&json!({
@@ -87,7 +87,7 @@ impl Count {
             ))?;
         }
         if self.expired > 0 {
-            print_line(&format!("{} left out, for it has expired", counted(self.expired, "row", "rows")))?;
+            print_line(&format!("{} skipped as expired", counted(self.expired, "row", "rows")))?;
         }
         self.remarks.iter().for_each(|words| eprintln!("{words}"));
         self.reasons.print();

@@ -1,4 +1,4 @@
-//! The file that is imported, with a count of the bytes that were read.
+//! The import's input, a file or stdin, which counts the bytes read.
 
 use crate::support::failure::Failure;
 use std::cell::Cell;
@@ -7,10 +7,9 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::rc::Rc;
 
-/// The file that is being read.
 pub(super) struct Input {
     inner: Box<dyn BufRead>,
-    /// The length of the file; none for input that has no length, and so cannot be read twice.
+    /// The file's length. `None` for a stream, which cannot be read twice.
     pub(super) bytes: Option<u64>,
     pub(super) passed: Rc<Cell<u64>>,
 }

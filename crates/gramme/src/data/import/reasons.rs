@@ -1,4 +1,4 @@
-//! Why some rows or keys were not stored. Only the first reasons are kept.
+//! Counts the rows or keys that were not stored, and keeps the first few reasons.
 
 use crate::support::output::{grouped, remark};
 
@@ -25,5 +25,5 @@ impl Reasons {
     }
 }
 
-/// The most reasons that are printed.
+/// The maximum number of reasons that are printed.
 const REASONS_MAX: usize = 10;

@@ -1,8 +1,8 @@
-//! `gramme import redis://HOST:PORT` and `gramme import dump.rdb`: copies the keys of a Redis, Valkey or KeyDB. The user repeats it
-//! until the applications switch over. Exit code 0 means that the run found no difference that it could not remove.
+//! `gramme import redis://HOST:PORT` and `gramme import dump.rdb`: copy the keys of a Redis, Valkey or KeyDB server. The user repeats the
+//! import until the applications switch over. Exit code 0 means that no differences remain.
 //!
-//! The request id of each write begins with a hash of the source's address. So the cluster knows which keys an import of the same
-//! source wrote last, and leaves all others alone: nothing that was written here is lost.
+//! Each write's request id starts with a hash of the source's address. The cluster therefore knows which keys were last written by an
+//! import from the same source, and leaves all others alone, so no write made directly to Gramme is lost.
 
 mod address;
 mod copy;
@@ -41,16 +41,16 @@ pub(super) struct Options {
     /// The server that made the dump, or an earlier address of this server, such as redis://10.0.0.9:6379; may be repeated
     #[arg(long, value_name = "ADDRESS")]
     from: Vec<String>,
-    /// Differences between Redis and Gramme that do not make the import fail
+    /// Differences between Redis and Gramme that should not fail the import
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     accept: Vec<Difference>,
-    /// Also delete the imported keys of a database that is now empty at the server
+    /// Delete previously imported keys even if their database is now empty on the server
     #[arg(long)]
     allow_empty: bool,
 }
 
 impl Options {
-    /// Refuses these flags for a file of rows.
+    /// Rejects these flags when importing a file of rows.
     pub(super) fn refuse_for_rows(&self) -> Result<(), Failure> {
         if !self.from.is_empty() {
             return Err(Failure::usage(
@@ -71,7 +71,7 @@ impl Options {
     }
 }
 
-/// What imports of servers and of dumps have in common: the way into the cluster, and the report.
+/// The state that server and dump imports share: the upload to the cluster, and the report.
 struct Run<'c> {
     client: &'c Client,
     upload: Upload,
@@ -79,12 +79,12 @@ struct Run<'c> {
     progress: Progress,
     /// The databases whose buckets are ready for keys.
     is_open: [bool; DATABASES],
-    /// Whether the cluster uses the formats of consumer groups, once a stream has needed them.
+    /// Whether the cluster's format level supports consumer groups. Checked when a stream first needs it.
     takes_groups: Option<bool>,
 }
 
 impl<'c> Run<'c> {
-    /// New keys belong to the first of the `owners`. The run may change and delete the keys of all.
+    /// New keys belong to the first of the `owners`. The import may change and delete keys that belong to any of them.
     fn begin(client: &'c Client, owners: &[String], is_json: bool) -> Result<Run<'c>, Failure> {
         Ok(Run {
             client,
@@ -107,7 +107,7 @@ impl<'c> Run<'c> {
         self.progress.at(self.report.keys, 0);
     }
 
-    /// Stores a key of the source, or reports why it is left out.
+    /// Stores a key from the source, or reports why it is skipped.
     async fn store(&mut self, name: KeyName, value: Result<Value, String>) -> Result<(), Failure> {
         self.count_key();
         match key_for(&name).and_then(|key| Ok((key, value?))) {
@@ -124,7 +124,7 @@ impl<'c> Run<'c> {
         }
     }
 
-    /// Leaves out the groups and counters of a stream if the cluster has not been upgraded to store them.
+    /// Drops a stream's consumer groups and counters if the cluster has not been upgraded to store them.
     async fn fit_formats(&mut self, value: &mut Value) -> Result<(), Failure> {
         let Content::Elements(elements) = &mut value.content else { return Ok(()) };
         if !entries::needs_level_3(elements) {
@@ -132,7 +132,7 @@ impl<'c> Run<'c> {
         }
         if self.takes_groups.is_none() {
             let level = self.client.upgrade_status().await?["level"].as_u64().unwrap_or(0);
-            // A new cluster is at level 0 for a moment. It then waits for its level when it gets the row.
+            // A new cluster is briefly at level 0. If the row arrives then, the cluster waits for its level.
             self.takes_groups = (level > 0).then_some(level >= GROUPS_FROM.into());
         }
         if self.takes_groups == Some(false) {
@@ -144,17 +144,17 @@ impl<'c> Run<'c> {
 
     /// Deletes a key that the source does not have, if an import of the same source wrote it.
     async fn delete(&mut self, name: KeyName) -> Result<(), Failure> {
-        // A key that Gramme cannot store is not here.
+        // A key that Gramme cannot store cannot exist in the cluster.
         let Ok(key) = key_for(&name) else { return Ok(()) };
         self.upload.add(name, &key, None, &mut self.report).await
     }
 
-    /// Waits until the cluster has all rows so far.
+    /// Waits until the cluster has stored all rows so far.
     async fn flush(&mut self) -> Result<(), Failure> {
         self.upload.flush(&mut self.report).await
     }
 
-    /// Gives the bucket of a database the mode that Redis clients expect.
+    /// Sets a database's bucket to `lww`, the mode that Redis clients expect.
     async fn open(&mut self, database: usize) -> Result<(), Failure> {
         if std::mem::replace(&mut self.is_open[database], true) {
             return Ok(());
@@ -173,7 +173,7 @@ impl<'c> Run<'c> {
     }
 }
 
-/// Returns the key in Gramme, or why there can be none.
+/// Returns the corresponding Gramme key, or the reason why there is none.
 fn key_for(name: &KeyName) -> Result<Key, String> {
     let bucket = BUCKETS_OF_DATABASES
         .get(name.database)

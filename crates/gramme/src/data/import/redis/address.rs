@@ -1,4 +1,4 @@
-//! The address of a server, as `redis-cli -u` takes it.
+//! Parses a Redis URL, in the form that `redis-cli -u` accepts.
 
 use crate::support::failure::Failure;
 use percent_encoding::percent_decode_str;
@@ -9,44 +9,44 @@ pub(crate) struct Address {
     pub(super) is_tls: bool,
     pub(super) host: String,
     pub(super) port: u16,
-    /// The arguments of AUTH, in the order in which to try them.
+    /// The argument lists to try with AUTH, in order.
     pub(super) logins: Vec<Vec<String>>,
     /// The only database to copy, if the address names one.
     pub(super) database: Option<usize>,
 }
 
 impl Address {
-    /// Returns whether a text is meant as the address of a server, and not as the name of a file.
+    /// Returns whether this is a Redis URL rather than a file name.
     pub(crate) fn is_meant(text: &str) -> bool {
         text.split_once("://").is_some_and(|(scheme, _)| uses_tls(scheme).is_some())
     }
 
-    /// Returns whether a text looks like HOST:PORT, without a scheme.
+    /// Returns whether this looks like HOST:PORT without a scheme.
     pub(crate) fn lacks_scheme(text: &str) -> bool {
         text.rsplit_once(':').is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
     }
 
     pub(crate) fn read(text: &str) -> Result<Address, Failure> {
         let bad = |why: &str| {
-            // The address may hold a password, so the sentence does not repeat it.
+            // The address may contain a password, so the message does not repeat it.
             Failure::usage(format!(
                 "the address of the server has {why}: write redis://HOST:PORT, or redis://USER:PASSWORD@HOST:PORT/DATABASE"
             ))
         };
         let (scheme, rest) = text.split_once("://").ok_or_else(|| bad("no scheme"))?;
         let is_tls = uses_tls(scheme).ok_or_else(|| bad("an unknown scheme"))?;
-        // The login comes off first, since a password may contain any character.
+        // Split off the login first, since a password may contain any character.
         let (logins, rest) =
             rest.rsplit_once('@').map_or((Vec::new(), rest), |(login, rest)| (logins(login), rest));
         let (place, database) = match rest.split_once('/').unwrap_or((rest, "")) {
             (place, "") => (place, None),
             (place, number) => {
-                (place, Some(number.parse().map_err(|_| bad("a database that is no number"))?))
+                (place, Some(number.parse().map_err(|_| bad("a database that is not a number"))?))
             }
         };
         let (host, port) = match place.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => {
-                (host, port.parse().map_err(|_| bad("a port that is no number"))?)
+                (host, port.parse().map_err(|_| bad("a port that is not a number"))?)
             }
             _ => (place, PORT),
         };
@@ -63,7 +63,7 @@ impl Address {
         Address { host, port, ..self.clone() }
     }
 
-    /// Returns the address without its login, for people and as the name of the server.
+    /// Returns HOST:PORT without the login, for messages and to identify the server.
     pub(super) fn shown(&self) -> String {
         let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
         format!("{host}:{}", self.port)
@@ -87,7 +87,7 @@ fn logins(login: &str) -> Vec<Vec<String>> {
     match login.split_once(':') {
         Some(("", password)) => vec![vec![decoded(password)]],
         Some((user, password)) => vec![vec![decoded(user), decoded(password)]],
-        // One word is a password for redis-cli, and a user without a password for most libraries.
+        // A single word is a password to redis-cli, but a user without a password to most libraries.
         None => vec![vec![decoded(login)], vec![decoded(login), String::new()]],
     }
 }

@@ -1,4 +1,4 @@
-//! Turns what Redis holds under a key into the record that a Gramme cluster restores.
+//! Converts a Redis value into a record that a Gramme cluster can restore.
 
 use super::report::Difference;
 use super::source::Answer;
@@ -13,13 +13,13 @@ use gramme_core::record::{Content, Sibling, checksum};
 use gramme_core::{Clock, Dot, Incarnation, Key, NodeId, Record, RequestId, Stamp};
 use std::sync::Arc;
 
-/// A key as the source had it.
+/// A key's value, as read from the source.
 pub(super) struct Value {
     pub(super) content: Content,
-    /// When it was read. The time to live counts from then.
+    /// When it was read. The TTL counts from then.
     pub(super) read_ms: u64,
     pub(super) ttl_ms: Option<u64>,
-    /// What the key has at the source and cannot have here.
+    /// What the key has at the source that Gramme cannot preserve.
     pub(super) losses: Vec<Difference>,
 }
 
@@ -29,7 +29,7 @@ pub(super) fn check_type(kind: &[u8]) -> Result<(), String> {
     reads(kind, b"").map(drop).ok_or_else(|| format!("Gramme has no type {}", readable(kind)))
 }
 
-/// The command that reads a key of this type whole. `None` if Gramme has no such type.
+/// Returns the command that reads a whole key of this type, or `None` if Gramme lacks the type.
 pub(super) fn reads<'k>(kind: &[u8], key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
     Some(match kind {
         b"string" => vec![b"GET", key],
@@ -42,10 +42,10 @@ pub(super) fn reads<'k>(kind: &[u8], key: &'k [u8]) -> Option<Vec<&'k [u8]>> {
     })
 }
 
-/// Makes the content of a key. `Ok(None)` if the key is gone meanwhile. The error says why it cannot be brought. `info` is what
-/// XINFO says of a stream.
+/// Builds a key's content from the source's reply. Returns `Ok(None)` if the key no longer exists, or an error that says why it cannot be
+/// imported. For a stream, `info` is the reply to XINFO.
 pub(super) fn content(kind: &[u8], answer: Answer, info: &Answer) -> Result<Option<Content>, String> {
-    let malformed = || "its value does not come as Redis sends one".to_owned();
+    let malformed = || "the server's reply for it is malformed".to_owned();
     let (kind, edits) = match kind {
         b"string" => {
             return match answer {
@@ -81,13 +81,13 @@ fn in_pairs(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
     texts.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
 }
 
-/// Servers and dumps write the same score with different digits. It gets the fewest, so that a set that has not changed is the same.
+/// Servers and dumps format the same score differently. Use the shortest form, so that an unchanged set compares equal.
 fn scored((member, score): (Bytes, Bytes)) -> (Bytes, Bytes) {
     let number = std::str::from_utf8(&score).ok().and_then(|text| text.parse::<f64>().ok());
     (member, number.map_or(score, |number| format!("{number:?}").trim_end_matches(".0").to_owned().into()))
 }
 
-/// Items get the same names in each run, so that a list that has not changed is the same.
+/// Items get the same names in every import, so that an unchanged list compares equal.
 fn list(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
     let mut last: Option<Bytes> = None;
     let named = |item| {
@@ -98,7 +98,7 @@ fn list(texts: Vec<Bytes>) -> Vec<(Bytes, Bytes)> {
     texts.into_iter().map(named).collect()
 }
 
-/// Returns the row of a key. `number` differs for all rows of a run. Without a value, the cluster deletes the key.
+/// Encodes a key's row. `number` is unique within an import. Without a value, the cluster deletes the key.
 pub(super) fn encode_row(key: &Key, value: Option<Value>, number: u64) -> Bytes {
     let (content, written_ms, ttl_ms) = match value {
         Some(value) => (value.content, value.read_ms, value.ttl_ms.unwrap_or(0)),

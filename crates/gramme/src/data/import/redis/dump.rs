@@ -1,7 +1,7 @@
-//! `gramme import dump.rdb`: copies the keys of a dump of Redis. The checksum of a dump stands at its end, so the command reads it
-//! whole before it stores anything.
+//! `gramme import dump.rdb`: copies the keys of a Redis dump. A dump's checksum is at its end, so the command reads the whole file before
+//! it stores anything.
 //!
-//! Keys that a dump lacks stay: it may be one of several, as those of a Redis Cluster are.
+//! Keys that are missing from the dump are not deleted: it may be one of several, as with Redis Cluster.
 
 use super::copy::{self, Value};
 use super::report::{Difference, KeyName};
@@ -24,7 +24,7 @@ use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
-/// Returns whether a file is meant as a dump, by its name or its first bytes.
+/// Returns whether a file looks like a dump, judging by its name or its first bytes.
 pub(crate) fn is_meant(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     name.split('.').skip(1).any(|end| end.eq_ignore_ascii_case("rdb"))
@@ -65,7 +65,7 @@ pub(crate) async fn import(
         } else {
             expired += 1;
             run.count_key();
-            // An earlier dump may have brought the key with a longer time to live.
+            // An earlier dump may have imported the key with a longer TTL.
             run.delete(name).await?;
         }
     }
@@ -77,7 +77,7 @@ pub(crate) async fn import(
     run.end(&format!("in {}", file.display()), options, is_json).await
 }
 
-/// Reads a dump to its end, and returns its databases.
+/// Parses the whole dump, and returns the databases in it.
 async fn look_through(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Failure> {
     let refused = |why: &str| Failure::failed(format!("{} {why}; nothing was stored", file.display()));
     let unreadable = |e| Failure::io("cannot read", file, &e);
@@ -113,7 +113,7 @@ async fn look_through(file: &Path, is_json: bool) -> Result<BTreeSet<usize>, Fai
     })
 }
 
-/// A dump that another process parses: see [`super::parser`].
+/// A dump that a child process parses: see [`super::parser`].
 struct Dump {
     messages: Source,
     remarks: BTreeSet<String>,
@@ -145,7 +145,7 @@ impl Dump {
         open().map_err(|e| Failure::io("cannot start the parser for", file, &e))
     }
 
-    /// Returns the next key, or `None` at the end of a whole dump.
+    /// Returns the next key, or `None` at the end of an intact dump.
     async fn next(&mut self) -> Result<Option<Dumped>, String> {
         loop {
             match self.messages.read_reply().await {
@@ -196,9 +196,9 @@ impl Dumped {
     }
 }
 
-/// How dumps begin.
+/// The magic bytes at the start of a dump.
 const REDIS: &[u8] = b"REDIS00";
 const VALKEY: &[u8] = b"VALKEY0";
-/// The server from which all dumps come if the user names none. No address is written so.
+/// The owner of keys from a dump when `--from` is not given. It cannot collide with an address.
 const ANY_DUMP: &str = "a dump";
 const BY_SERVER: &str = "let its server load it, and import redis://HOST:PORT";
