@@ -1,4 +1,4 @@
-//! Answers requests about this node and its cluster: status, load, the homes of a key, health and metrics.
+//! Handles requests about this node and its cluster: status, load, the homes of a key, health and metrics.
 
 use super::busy;
 use super::load;
@@ -32,8 +32,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Answers `GET /v1/cluster/status`. Clients find the other nodes by it, so every user may ask; but without the right
-/// `metrics` the answer says only where the members are.
+/// `GET /v1/cluster/status`. Clients use it to discover the other nodes, so any user may call it, but without the `metrics` permission it
+/// returns only the members' addresses.
 pub(crate) async fn status(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -143,8 +143,7 @@ pub(super) async fn status_json(service: &Service) -> Value {
     })
 }
 
-/// Returns the partitions that have lost something and are being refilled, and the homes from which they still need
-/// data.
+/// Returns the partitions that are being refilled after data loss, and the homes from which they still need data.
 fn refilling_json(service: &Service, shards: &[Status]) -> Vec<Value> {
     let of = |refilling: &Refilling| {
         let from: Vec<String> = refilling.from.iter().map(|home| service.cluster.name_of(*home)).collect();
@@ -153,7 +152,7 @@ fn refilling_json(service: &Service, shards: &[Status]) -> Vec<Value> {
     shards.iter().flat_map(|shard| &shard.refilling).map(of).collect()
 }
 
-/// Returns, for each partition and other home, how many writes this node lacked when the two last compared.
+/// Returns, for each partition and each of its other homes, how many writes this node was missing at their last comparison.
 fn behind_json(service: &Service, shards: &[Status]) -> Vec<Value> {
     let of = |lag: &Lag| {
         json!({
@@ -166,7 +165,7 @@ fn behind_json(service: &Service, shards: &[Status]) -> Vec<Value> {
     shards.iter().flat_map(|shard| &shard.behind).map(of).collect()
 }
 
-/// Returns how often keys had several values, and how many keys of each bucket have some now.
+/// Returns how often keys had siblings, and how many keys in each bucket have siblings now.
 fn conflicts_json(tallies: &[Arc<Tally>], shards: &[Status]) -> Value {
     let mut buckets: BTreeMap<&str, [usize; 2]> = BTreeMap::new();
     for one in shards.iter().flat_map(|shard| &shard.conflicts) {
@@ -179,7 +178,7 @@ fn conflicts_json(tallies: &[Arc<Tally>], shards: &[Status]) -> Value {
     object
 }
 
-/// Returns how background work is paced, over all shards: the sum of the rates, and the longest times.
+/// Returns the pacing of background work across all shards: rates are summed, and times are the maximum.
 fn background_json(shards: &[Status]) -> Value {
     let of = |figure: fn(&AdmissionStatus) -> u64| shards.iter().map(move |shard| figure(&shard.admission));
     json!({
@@ -231,7 +230,7 @@ fn member_json(service: &Service, ring: &Ring, shards: &[Status], member: &Membe
     })
 }
 
-/// Returns the addresses of a member's HTTP door and Redis door; `None` if this node does not know the latter.
+/// Returns the addresses of a member's HTTP and Redis doors. The latter is `None` if unknown.
 pub(super) fn doors_of(service: &Service, member: &Member) -> (String, Option<String>) {
     let hello = &service.cluster.hello;
     let (http, resp) = match service.cluster.roster.doors(member.id) {
@@ -242,8 +241,8 @@ pub(super) fn doors_of(service: &Service, member: &Member) -> (String, Option<St
     (http, Some(resp).filter(|resp| !resp.is_empty()))
 }
 
-/// Answers `GET /v1/cluster/load` with the requests of this node's clients for each partition in the last minute or
-/// two, and with the large collections that change often.
+/// `GET /v1/cluster/load`: returns this node's client requests per partition over the last minute or two, and the large collections that
+/// change often.
 pub(crate) async fn load(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     let layout = service.layout();
@@ -263,7 +262,7 @@ pub(crate) async fn load(State(service): State<Arc<Service>>, parts: Parts) -> R
     })))
 }
 
-/// Answers `GET /v1/ring/{bucket}/{key}` with the homes of a key, and what each of them holds.
+/// `GET /v1/ring/{bucket}/{key}`: returns the key's homes, and what each one stores.
 pub(crate) async fn ring(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     let key = input::key_of(&parts.uri, RING)?;
     let call = Call::new(REQUEST_MS, request::Request::Locate(key.clone()));
@@ -309,12 +308,12 @@ fn holding_json(record: &Record, now_ms: u64) -> Value {
     json!({ "etag": format!("{:016x}", record.tag()), "siblings": siblings.collect::<Vec<_>>() })
 }
 
-/// Answers `GET /livez`, which only shows that the process is alive.
+/// `GET /livez`: shows only that the process is alive.
 pub(crate) async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// Answers `GET /readyz`, which says whether clients should use this node. With `?verbose` it lists each check.
+/// `GET /readyz`: reports whether clients should use this node. With `?verbose`, lists each check.
 pub(crate) async fn readyz(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -339,7 +338,7 @@ pub(crate) async fn readyz(
     Ok(response)
 }
 
-/// Answers `GET /metrics` in the format that the client accepts.
+/// `GET /metrics`: returns the metrics in the format that the client accepts.
 pub(crate) async fn metrics(State(service): State<Arc<Service>>, headers: HeaderMap) -> Response<Body> {
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let format = Format::accepted(&accepted.collect::<Vec<_>>().join(","));

@@ -1,5 +1,5 @@
-//! Summarises the requests of this node's clients for the status. The summaries of all nodes together show how many
-//! requests each node carries, and which partitions are hot. `/v1/cluster/load` has the figures of each partition.
+//! Summarises this node's client requests for the status. Together, the summaries of all nodes show each node's load and the hot
+//! partitions. `/v1/cluster/load` has the counts for every partition.
 
 use crate::service::Service;
 use crate::telemetry::load::Requests;
@@ -16,7 +16,7 @@ pub(super) fn brief_json(service: &Service) -> Value {
     brief
 }
 
-/// Makes the summary. For each node, `carries` has the number of requests for partitions of which it is a home.
+/// Builds the summary. For each node, `carries` counts the requests to partitions of which it is a home.
 fn brief(layout: &Layout, asked: &[Requests], name_of: impl Fn(NodeId) -> String) -> Value {
     let mut carries: BTreeMap<NodeId, u64> = layout.members().iter().map(|member| (member.id, 0)).collect();
     let mut order: Vec<usize> = (0..asked.len()).filter(|&at| asked[at].all() > 0).collect();

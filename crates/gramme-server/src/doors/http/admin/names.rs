@@ -1,5 +1,4 @@
-//! Finds the names of nodes. A node that is about to join, or has left, is in no layout, so this node uses the name
-//! that the other node gives itself.
+//! Resolves node ids to names. A node that is about to join, or has left, is in no layout, so its self-reported name is used.
 
 use crate::doors::http::failed;
 use crate::doors::http::problem::Problem;
@@ -10,7 +9,7 @@ use gramme_node::request::{Request, Response};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// All nodes that this node knows, by their ids.
+/// All nodes that this node knows, by id.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names(BTreeMap<NodeId, Known>);
 
@@ -22,7 +21,7 @@ struct Known {
 }
 
 impl Names {
-    /// Collects the names that the layout has, and those that the nodes give themselves.
+    /// Collects the names in the layout, and those that nodes report for themselves.
     pub(crate) async fn of(service: &Service) -> Result<Names, Problem> {
         let mut names = Names::default();
         for member in service.layout().members() {

@@ -1,7 +1,7 @@
-//! Answers `/v1/cluster/overview` with the status of every member, and with what [`crate::telemetry::health`] concludes from them.
-//! The node asks the members through their HTTP doors, as clients do.
+//! Handles `/v1/cluster/overview`: the status of every member, and what [`crate::telemetry::health`] concludes from them. The node queries
+//! the members through their HTTP doors, like a client.
 //!
-//! Invariant: the node asks the members at most once in [`FRESH`], however many clients ask it.
+//! Invariant: the members are queried at most once per [`CACHE_TTL`], however many clients call this.
 
 mod ask;
 mod change;
@@ -24,20 +24,20 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// The latest answers for which this node has asked all members.
+/// Caches the latest results of querying all members.
 #[derive(Default)]
 pub(crate) struct Overview {
     status: Latest,
     latency: Latest,
 }
 
-/// While an answer is fresh, every client that asks gets it.
+/// A response body that all clients share while it is fresh.
 #[derive(Default)]
 struct Latest(Mutex<Option<(Instant, Bytes)>>);
 
 impl Latest {
     async fn or(&self, gather: impl Future<Output = Value>) -> Response<Body> {
-        // If this node is already asking the members for another client, waits here and uses the same answer.
+        // If a refresh is in progress for another client, wait here and share its result.
         let mut latest = self.0.lock().await;
         let text = match &*latest {
             Some((at, text)) if at.elapsed() < FRESH => text.clone(),
@@ -53,7 +53,7 @@ impl Latest {
     }
 }
 
-/// Answers `GET /v1/cluster/overview`.
+/// `GET /v1/cluster/overview`.
 pub(crate) async fn overview(
     State(service): State<Arc<Service>>,
     State(cached): State<Arc<Overview>>,

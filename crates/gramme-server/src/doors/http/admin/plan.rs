@@ -1,6 +1,5 @@
-//! Answers `GET /v1/cluster/plan`: what a commit of the staged changes would do. The plan is exact and the same at
-//! every node. How much data it moves, and how long that takes, is this node's estimate, made from the size of its own
-//! store and its own budget for background work.
+//! Handles `GET /v1/cluster/plan`: what committing the staged changes would do. The plan is exact, and the same on every node. The data
+//! volume and duration are this node's estimates, based on its own store size and background work budget.
 
 use super::changes::{decree_json, settled_json};
 use crate::doors::http::failed;
@@ -25,7 +24,7 @@ pub(crate) async fn plan(State(service): State<Arc<Service>>, parts: Parts) -> R
     Ok(Json(told(&service).await?))
 }
 
-/// Returns the plan in the form of the answer.
+/// Returns the plan as the JSON response body.
 pub(crate) async fn told(service: &Service) -> Result<Value, Problem> {
     let planned = match service.ask(REQUEST_MS, Request::Plan).await {
         Response::Planned(planned) => planned,
@@ -36,15 +35,14 @@ pub(crate) async fn told(service: &Service) -> Result<Value, Problem> {
     Ok(plan_json(&planned, own))
 }
 
-/// The figures of this node, on which the estimate is based. The estimate assumes that all other nodes are like this
-/// one.
+/// This node's statistics, on which the estimate is based. The estimate assumes that all other nodes are similar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Own {
     /// The average size of this node's home replicas; `None` if it has none.
     bytes_per_replica: Option<u64>,
     /// The average number of keys in them.
     keys_per_replica: u64,
-    /// The present budget of this node's background work.
+    /// This node's current budget for background work.
     bytes_per_s: u64,
 }
 
@@ -81,7 +79,7 @@ fn plan_json(planned: &Planned, own: Own) -> Value {
     })
 }
 
-/// Returns the layouts that a commit makes, in order, and how many replicas each moves.
+/// Returns the layouts that a commit creates, in order, and how many replicas each moves.
 fn versions_json(plan: &Plan, after: Decree) -> Vec<Value> {
     let of = |layout: &Layout| {
         let decree = Decree { version: layout.version(), ..after };
@@ -119,15 +117,15 @@ fn moves_json(plan: &Plan) -> Vec<Value> {
     moved.into_iter().map(of).collect()
 }
 
-/// Returns the estimate. Figures that this node cannot estimate are null.
+/// Returns the estimate. Numbers that this node cannot estimate are null.
 fn estimate_json(plan: &Plan, own: Own) -> Value {
     let mut receivers: BTreeMap<NodeId, u64> = BTreeMap::new();
     plan.moves().iter().for_each(|one| *receivers.entry(one.to).or_default() += 1);
-    // A new home fetches from each of the old ones all that it has.
+    // A new home fetches a full copy from each old home.
     let copies = (plan.moves().len() * plan.last().n()) as u64;
     let bytes = own.bytes_per_replica.map(|bytes| bytes * copies);
     let bytes_per_s = own.bytes_per_s * receivers.len() as u64;
-    // The budget counts something for each record besides its bytes.
+    // The budget charges a fixed cost per record, on top of its bytes.
     let work = bytes.map(|bytes| bytes + own.keys_per_replica * copies * RECORD_COST_BYTES);
     let sending = work.and_then(|work| if work == 0 { Some(0) } else { work.checked_div(bytes_per_s) });
     let most = receivers.values().max().copied().unwrap_or(0);
@@ -141,7 +139,7 @@ fn estimate_json(plan: &Plan, own: Own) -> Value {
     })
 }
 
-/// How long a node takes to fetch a partition, however small it is: it asks each home, and syncs what it gets.
+/// The minimum time to fetch a partition, however small: the node queries each home, and syncs what it receives.
 const PARTITION_MS: u64 = 25;
 
 fn zones(layout: &Layout) -> usize {

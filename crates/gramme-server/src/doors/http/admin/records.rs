@@ -1,4 +1,4 @@
-//! Answers `GET /v1/cluster/records`, which returns whole records for backups. [`crate::doors::http::given_back`] restores them.
+//! Handles `GET /v1/cluster/records`, which returns complete records for backups. [`super::restore`] restores them.
 
 use crate::doors::http::failed;
 use crate::doors::http::input;
@@ -35,7 +35,7 @@ pub(crate) async fn get(
         entries.drain(..).for_each(|(key, record)| write_row(&mut rows, &key, &encode_record(&record)));
         rows.into_bytes()
     };
-    // The clients of this shard would wait for a large collection.
+    // Encoding a large collection here would stall this shard's clients.
     let rows = match is_large {
         true => tokio::task::spawn_blocking(encode).await.map_err(|_| Problem::overloaded())?,
         false => encode(),
@@ -97,7 +97,7 @@ fn unhex(text: &str) -> Option<Bytes> {
         .map(Bytes::from)
 }
 
-/// How long a page may take, since the node may have to read it from disk.
+/// The timeout for a page, which the node may have to read from disk.
 const COPY_MS: u64 = 5 * REQUEST_MS;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Answers `/v1/cluster/repair`: how this node's home partitions compare with their other homes, and the repairs that
-//! an operator may start. A repair continues after the answer was sent, and the status shows its progress.
+//! Handles `/v1/cluster/repair`: how this node's replicas compare with those of the other homes, and the repairs that an operator can
+//! start. A repair continues in the background, and the status shows its progress.
 
 use crate::doors::http::failed;
 use crate::doors::http::input;
@@ -14,7 +14,7 @@ use gramme_node::request::{Call, PartitionRepair, PeerRepair, RepairStatus, Requ
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Answers `GET /v1/cluster/repair`.
+/// `GET /v1/cluster/repair`.
 pub(crate) async fn status(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -23,13 +23,13 @@ pub(crate) async fn status(
     ask(&service, Request::Repair).await
 }
 
-/// Answers `POST /v1/cluster/repair/now`: starts to compare all partitions with all their other homes.
+/// `POST /v1/cluster/repair/now`: starts comparing every partition with all its other homes.
 pub(crate) async fn now(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     ask(&service, Request::RepairNow).await
 }
 
-/// Answers `POST /v1/cluster/repair/verify[?bucket=BUCKET]`: starts to reread a bucket, or everything.
+/// `POST /v1/cluster/repair/verify[?bucket=BUCKET]`: starts rereading one bucket, or everything.
 pub(crate) async fn verify(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -39,12 +39,12 @@ pub(crate) async fn verify(
     ask(&service, Request::Verify(bucket)).await
 }
 
-/// Asks every shard, and joins their answers.
+/// Queries every shard, and combines the replies.
 async fn ask(service: &Service, request: Request) -> Result<Json<Value>, Problem> {
     Ok(Json(to_json(service, &ask_shards(service, request).await?)))
 }
 
-/// Returns the number of keys that this node has as a home, as far as it has counted them.
+/// Returns the number of keys that this node stores as a home, as far as they have been counted.
 pub(crate) async fn keys(service: &Service) -> Result<u64, Problem> {
     let shards = ask_shards(service, Request::Repair).await?;
     Ok(shards.iter().flat_map(|shard| &shard.partitions).filter_map(|partition| partition.keys).sum())

@@ -1,16 +1,15 @@
-//! Answers `POST /v1/cluster/records`, which restores rows of a backup in one of four ways:
+//! Handles `POST /v1/cluster/records`, which restores the rows of a backup in one of four modes:
 //!
-//! * **join**: the homes join the records with their own, but do not trust them. Values that were overwritten or
+//! * **join**: the homes merge the records with their own, but treat them as untrusted. Values that were overwritten or
 //!   deleted after the backup do not come back.
-//! * **anew**: the node writes the values as new ones, to keys that have none.
-//! * **over**: the node reads each key, and replaces what the key holds by the values of the row. Values that others
-//!   write meanwhile stay as siblings.
-//! * **follow**: the rows come from another store, again and again. The node makes each key what its row shows, or deletes it, unless
-//!   somebody else has written the key since. The names of the runs of one store begin with the same 64 bits, and so do the request ids
-//!   of their writes.
+//! * **anew**: writes the values as new versions, but only to keys that have no value.
+//! * **overwrite**: reads each key, and replaces its values with the row's. Concurrent writes survive as siblings.
+//! * **follow**: the rows come repeatedly from another store. Each key is set to its row's value, or deleted, unless
+//!   someone else has written it since. All run ids of one source store start with the same 64 bits, and so do the
+//!   request ids of their writes.
 //!
-//! The client names its run. The request id of a write follows from that name and from the dot in the backup. So if a
-//! client sends rows again in the same run, they are written once, and another run writes them again.
+//! The client chooses an id for its run. Each write's request id is derived from that id and the dot in the backup. So rows that are resent
+//! within a run are written once, while another run writes them again.
 
 use crate::doors::http::data::output::{put_key, shown};
 use crate::doors::http::problem::Problem;
@@ -47,7 +46,7 @@ enum Way {
     Join,
     Anew,
     Over,
-    /// Writes nothing, and counts the keys that `Over` would change.
+    /// Writes nothing, and counts the keys that `Overwrite` would change.
     Look,
     Follow,
 }
@@ -55,9 +54,9 @@ enum Way {
 /// The result for one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Given {
-    /// The key shows other values than before.
+    /// The key's visible values changed.
     Changed,
-    /// The key shows the same as before.
+    /// The key's visible values are unchanged.
     Same,
     /// The key has a value, and the row has not replaced it.
     Kept,
@@ -87,7 +86,7 @@ pub(crate) async fn post(
         };
         (key, given)
     };
-    // A large record keeps nodes busy for so long that the rows beside it would fail, and again in each attempt.
+    // Restore large records one at a time. One keeps the nodes busy for so long that concurrent rows would fail on every attempt.
     let (large, small): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(is_large);
     let small = stream::iter(small).map(give).buffer_unordered(AT_ONCE);
     let all: Vec<(Key, Result<Given, Problem>)> = small.chain(stream::iter(large).then(give)).collect().await;
@@ -133,7 +132,7 @@ fn way_of(query: &[(String, Vec<u8>)]) -> Result<Way, Problem> {
     Ok(way)
 }
 
-/// Joins a row as it is. If the key cannot be read before or after the join, it counts as changed.
+/// Merges a row as it is. If the key cannot be read before or after the merge, it counts as changed.
 async fn join(service: &Service, row: Row) -> Result<Given, Problem> {
     let (key, record, timeout_ms) = (row.key.clone(), decoded(service, &row).await?, time_for(&row));
     if hyperloglog::siblings::has_additions(&record) && !service.reaches_level(HYPERLOGLOGS_FROM).await {
@@ -156,13 +155,12 @@ async fn join(service: &Service, row: Row) -> Result<Given, Problem> {
     if live(&before.record.join(&record)) == was {
         return Ok(Given::Same);
     }
-    // Reads the key again, since homes may have refused the row: they may know more of the key's past than its record
-    // says.
+    // Read the key again, because the homes may have rejected the row: they may know more of the key's history than its record shows.
     let after = glance(service, &key, timeout_ms).await.ok();
     Ok(if after.is_some_and(|after| live(&after.record) == was) { Given::Same } else { Given::Changed })
 }
 
-/// Writes the values that a row shows as new ones, if the key has none. Tombstones and expired values are not written.
+/// Writes a row's visible values as new versions, if the key has no value. Skips tombstones and expired values.
 async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<Given, Problem> {
     let mut record = decoded(service, row).await?;
     let now_ms = service.cluster.time_ms();
@@ -184,8 +182,7 @@ async fn write_anew(service: &Service, row: &Row, run: RequestId) -> Result<Give
     Ok(if values.is_empty() { Given::Same } else { Given::Changed })
 }
 
-/// Replaces the values of a key by those that a row shows, if they differ. If the row shows no value, the key stays as
-/// it is.
+/// Replaces a key's values with a row's visible values, if they differ. If the row has none, the key is left unchanged.
 async fn write_over(service: &Service, row: &Row, run: RequestId, writes: bool) -> Result<Given, Problem> {
     let mut record = decoded(service, row).await?;
     let Seen { record: found, mode, now_ms } = glance(service, &row.key, time_for(row)).await?;
@@ -216,7 +213,7 @@ async fn write_over(service: &Service, row: &Row, run: RequestId, writes: bool) 
     Ok(Given::Changed)
 }
 
-/// Makes a key what a row shows, and deletes it if the row shows nothing. A key that somebody else has written stays as it is.
+/// Sets a key to a row's visible value, or deletes it if there is none. A key that someone else has written is left unchanged.
 async fn follow(service: &Service, row: &Row, run: RequestId) -> Result<Given, Problem> {
     let (record, key) = (decoded(service, row).await?, &row.key);
     let mode = service.settings_of(key.bucket()).await?.mode;
@@ -252,8 +249,8 @@ fn are_same(one: &[&Sibling], other: &[&Sibling], end_ms: u64) -> bool {
     one.len() == other.len() && one.iter().all(|one| other.iter().any(|other| is_same(one, other, end_ms)))
 }
 
-/// A value that an older release has restored expires a little later than the original, because of the time that the write took.
-/// `end_ms` says how much that may be. A collection that was restored has the same elements, written anew.
+/// Compares two values. A value restored by an older release expires slightly later than the original, by the duration of the write;
+/// `tolerance_ms` allows for that. Collections are compared by their elements, which a restore rewrites.
 fn is_same(one: &Sibling, other: &Sibling, end_ms: u64) -> bool {
     let ends_alike = match (one.expires_ms(), other.expires_ms()) {
         (Some(one), Some(other)) => one.abs_diff(other) < end_ms,
@@ -289,8 +286,7 @@ struct Seen {
     now_ms: u64,
 }
 
-/// Reads a key without the bytes of its values. To do so, it lists one key: of all keys that begin with `key`, `key`
-/// itself is the first.
+/// Reads a key without its values' bytes, by listing one key with `key` as the prefix: if `key` exists, it comes first.
 async fn glance(service: &Service, key: &Key, timeout_ms: u64) -> Result<Seen, Problem> {
     let all = Listing::of(key.bucket());
     let listing =
@@ -309,7 +305,7 @@ fn is_large(row: &Row) -> bool {
     row.record.len() > VALUE_BYTES_DEFAULT_MAX
 }
 
-/// Decodes a large record on another thread. If the shard stood still for it, it would refuse the write that follows.
+/// Decodes a row, on another thread if it is large. If the shard stalled on it, it would refuse the write that follows.
 async fn decoded(service: &Service, row: &Row) -> Result<Record, Problem> {
     let record = if is_large(row) {
         let row = row.clone();
@@ -351,11 +347,11 @@ fn named(key: &Key) -> Value {
     object
 }
 
-/// How many rows of one request are written at the same time.
+/// How many rows of one request are written concurrently.
 const AT_ONCE: usize = 32;
-/// How many failures an answer lists.
+/// The maximum number of failures that a response lists.
 const FAILURES_MAX: usize = 100;
-/// If the times at which two values expire differ by less than this, they count as the same.
+/// Expiry times that differ by less than this count as equal.
 const SAME_END_MS: u64 = 60_000;
 /// The same for keys that follow another store.
 const SAME_END_OWN_MS: u64 = 500;

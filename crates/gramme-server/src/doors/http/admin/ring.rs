@@ -1,5 +1,5 @@
-//! Answers `/v1/cluster/ring` with the homes of every partition. Clients learn from it which nodes to ask for a key, so
-//! every user may ask. They ask again every few seconds, and the ETag spares them an answer that they have.
+//! Handles `/v1/cluster/ring`: the homes of every partition. Clients route their requests by it, so any user may call it. They poll it
+//! every few seconds, and the ETag saves resending an unchanged body.
 
 use super::cluster;
 use crate::doors::http::data::conditions::{Conditions, Looks};
@@ -17,8 +17,7 @@ use md5::{Digest, Md5};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Answers `GET /v1/cluster/ring`. Without the right `metrics` the answer says only what a client needs to find the
-/// homes of a key.
+/// `GET /v1/cluster/ring`. Without the `metrics` permission, returns only what a client needs to find a key's homes.
 pub(crate) async fn ring(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -56,7 +55,7 @@ pub(crate) async fn ring(
     Ok(response)
 }
 
-/// Describes a member, with how many partitions it keeps a copy of, and how many would be fair by its weight.
+/// Describes a member, including how many partitions it stores, and its fair share by weight.
 fn share_of(layout: &Layout, member: &Member) -> Value {
     let slots = (layout.n() * layout.partitions()) as f64;
     let weights: u64 = layout.members().iter().map(|member| u64::from(member.weight)).sum();
@@ -72,7 +71,7 @@ fn share_of(layout: &Layout, member: &Member) -> Value {
     })
 }
 
-/// Returns the homes of each partition, as places in the list of members.
+/// Returns the homes of each partition, as indexes into the member list.
 fn homes_of(layout: &Layout) -> Value {
     let place = |id| layout.members().binary_search_by_key(id, |member| member.id).ok();
     let of = |at| layout.homes(PartitionId(at as u16)).iter().filter_map(place).collect::<Vec<_>>();

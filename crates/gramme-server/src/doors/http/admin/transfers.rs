@@ -1,5 +1,5 @@
-//! Answers `/v1/cluster/transfers`: the data that this node receives and hands over because the ring changes, over all
-//! of its shards. Also pauses and resumes these transfers.
+//! Handles `/v1/cluster/transfers`: the data that this node's shards receive and hand over during a ring change. Also pauses and resumes
+//! these transfers.
 
 use super::names::Names;
 use crate::doors::http::failed;
@@ -16,18 +16,18 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Answers `GET` with the progress of the transfers.
+/// `GET`: returns the progress of the transfers.
 pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     Ok(Json(own(&service).await?))
 }
 
-/// Returns the transfers of this node, in the form of the answer to `GET`.
+/// Returns this node's transfers, in the format of the `GET` response.
 pub(crate) async fn own(service: &Service) -> Result<Value, Problem> {
     ask(service, request::Request::Transfers).await
 }
 
-/// Answers `POST`: pauses or resumes all transfers of this node, and returns the same as `GET`.
+/// `POST`: pauses or resumes all of this node's transfers, and returns the same as `GET`.
 pub(crate) async fn post(
     State(service): State<Arc<Service>>,
     request: Request,
@@ -46,7 +46,7 @@ fn paused(object: &Map<String, Value>) -> Result<bool, Problem> {
     paused.as_bool().ok_or_else(|| Problem::bad_request(format!("paused is {paused}: use true or false")))
 }
 
-/// Asks every shard, and joins their answers.
+/// Queries every shard, and combines the replies.
 async fn ask(service: &Service, request: request::Request) -> Result<Value, Problem> {
     let mut shards = Vec::new();
     for shard in 0..service.shards.count() {
@@ -79,7 +79,7 @@ fn to_json(node: NodeId, name: &str, shards: &[TransfersStatus], names: &Names) 
     })
 }
 
-/// Counts for each node the partitions that wait for it.
+/// Counts, per node, the partitions that are waiting for it.
 fn counted<'n>(names: &Names, nodes: impl Iterator<Item = &'n NodeId>) -> Vec<Value> {
     let mut partitions: BTreeMap<NodeId, usize> = BTreeMap::new();
     nodes.for_each(|node| *partitions.entry(*node).or_default() += 1);

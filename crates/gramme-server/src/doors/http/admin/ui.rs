@@ -1,8 +1,7 @@
-//! Answers `/ui` with the dashboard: a page and its files, embedded in the binary. The page uses this node's JSON
-//! endpoints, as any client could. [`crate::telemetry::health`] judges the state of the cluster, and the page only shows the
-//! result.
+//! Serves the dashboard at `/ui`: one page and its assets, embedded in the binary. The page uses this node's JSON endpoints like any other
+//! client. It only displays the cluster's health, which [`crate::telemetry::health`] evaluates.
 //!
-//! Invariant: the page needs no files from elsewhere, and its content security policy forbids to load any.
+//! Invariant: the page needs no external files, and its content security policy forbids loading any.
 
 use crate::doors::http::problem::Problem;
 use crate::doors::http::{browsers, input};
@@ -11,13 +10,13 @@ use axum::extract::Path;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
 
-/// Answers `GET /ui`.
+/// `GET /ui`.
 pub(crate) async fn page(parts: Parts) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
     Ok(embedded("text/html; charset=utf-8", include_str!("ui/index.html")))
 }
 
-/// Answers `GET /`: sends browsers to the dashboard.
+/// `GET /`: redirects browsers to the dashboard.
 pub(crate) async fn from_root(parts: Parts) -> Result<Response<Body>, Problem> {
     if !browsers::asks(&parts.headers) {
         return Err(Problem::unknown_path());
@@ -28,7 +27,7 @@ pub(crate) async fn from_root(parts: Parts) -> Result<Response<Body>, Problem> {
     Ok(response)
 }
 
-/// Answers `GET /ui/` by sending the browser to `/ui`, since the links of the page are relative to that path.
+/// `GET /ui/`: redirects to `/ui`, since the page's links are relative to that path.
 pub(crate) async fn to_page() -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
@@ -36,7 +35,7 @@ pub(crate) async fn to_page() -> Response<Body> {
     response
 }
 
-/// Answers `GET /ui/{file}` with a file of the page, or with the client for a language, which is one file too.
+/// `GET /ui/{file}`: returns a dashboard asset, or one of the single-file client libraries.
 pub(crate) async fn file(Path(name): Path<String>, parts: Parts) -> Result<Response<Body>, Problem> {
     input::query(&parts.uri, &[])?;
     match FILES.iter().find(|(known, _)| *known == name) {
@@ -61,7 +60,7 @@ fn embedded(media: &'static str, text: &'static str) -> Response<Body> {
     let mut response = Response::new(Body::from(text));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
-    // Another release of the node has another page, so browsers must ask each time whether the file has changed.
+    // The files change between releases, so browsers must revalidate them every time.
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     for (name, value) in HEADERS {
         headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));

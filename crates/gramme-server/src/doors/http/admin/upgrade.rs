@@ -1,4 +1,4 @@
-//! Answers `/v1/cluster/upgrade`: which releases the nodes run, and the order to use the formats of the newest one.
+//! Handles `/v1/cluster/upgrade`: reports which release each node runs, and switches the cluster to the newest formats.
 
 use crate::doors::http::failed;
 use crate::doors::http::input;
@@ -13,13 +13,13 @@ use gramme_node::request::{Health, NodeKnown, Request, Response};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Answers `GET`.
+/// `GET`: returns the cluster's format level, and each node's release.
 pub(crate) async fn get(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     Ok(Json(to_json(&service).await?))
 }
 
-/// Answers `POST`: gives the order, and returns the same as `GET`.
+/// `POST`: starts the upgrade, and returns the same as `GET`.
 pub(crate) async fn post(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     input::query(&parts.uri, &[])?;
     match service.ask(ORDER_MS, Request::Upgrade).await {
@@ -52,5 +52,5 @@ async fn to_json(service: &Service) -> Result<Value, Problem> {
     }))
 }
 
-/// How long the order may take: the node must store it.
+/// The timeout of the upgrade command, which the node must persist.
 const ORDER_MS: u64 = 3 * REQUEST_MS;

@@ -1,6 +1,6 @@
-//! Sends one request to another node's HTTP door, on a connection of its own. A node that has TLS uses it, so that its
-//! token is not sent in the clear. If the other node takes plain connections only (`tls.clients = "off"`), the
-//! request is sent without TLS, unless this node demands TLS of its own clients.
+//! Sends one request to another node's HTTP door, on a new connection. A node that has TLS uses it, so that its token is not sent in the
+//! clear. If the other node accepts only plaintext (`tls.clients = "off"`), the request falls back to plaintext, unless this node requires
+//! TLS of its own clients.
 
 use crate::service::Service;
 use crate::service::node_auth;
@@ -13,11 +13,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// Sends a `GET` of `path` to the node with this id, whose HTTP door is at `address` (`host:port`), and returns the
-/// JSON of its answer. The error is a text for people, which completes the sentence "it cannot be asked:".
+/// Sends `GET path` to node `id`, whose HTTP door is at `address` (`host:port`), and returns the JSON response. The error is
+/// human-readable, and completes the sentence "it cannot be asked:".
 ///
-/// This node proves that it belongs to the cluster. It also presents its token, which the other node takes even if the two
-/// do not agree on the time.
+/// The request carries a proof of cluster membership. It also carries the token, which the other node accepts even if their clocks
+/// disagree.
 pub(super) async fn get(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
     let answer = tokio::time::timeout(PATIENCE, unhurried(service, id, address, path)).await;
     answer.map_err(|_| "it does not answer in time".to_owned())?
@@ -26,7 +26,7 @@ pub(super) async fn get(service: &Service, id: &str, address: &str, path: &str) 
 async fn unhurried(service: &Service, id: &str, address: &str, path: &str) -> Result<Value, String> {
     let connect = || async { TcpStream::connect(address).await.map_err(|e| e.to_string()) };
     if let Some(tls) = &service.cluster.tls {
-        // The certificate of a node names the host of its peer address.
+        // A node's certificate is issued for the host of its peer address.
         let ring = service.cluster.ring();
         let peer = ring.peers.iter().find(|(node, _)| node.to_string() == id);
         let named = peer.map_or(address, |(_, peer)| &peer.address);
@@ -68,7 +68,7 @@ async fn ask(
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
         serde_json::from_slice(&body.map_err(|e| e.to_string())?.to_bytes()).map_err(|e| e.to_string())
     };
-    // Polls the connection too, since it makes no progress otherwise. It may end before the whole answer has been read.
+    // Poll the connection too, since it makes no progress otherwise. It may close before the whole response has been read.
     let mut answer = std::pin::pin!(answer);
     tokio::select! {
         answer = answer.as_mut() => answer,
@@ -76,8 +76,7 @@ async fn ask(
     }
 }
 
-/// How long a node may take to answer.
+/// How long a node may take to respond.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// The largest answer: some hundred bytes for each member, and as many for each partition that is behind or is being
-/// received.
+/// The size limit of a response. A status has a few hundred bytes per member, and as much per partition that is behind or being received.
 const ANSWER_BYTES_MAX: usize = 16 << 20;

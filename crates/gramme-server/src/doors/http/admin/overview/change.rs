@@ -1,8 +1,6 @@
-//! Describes a change of the ring for the overview: what this node knows of it, and what each node says of its own
-//! transfers.
+//! Describes a ring change for the overview: this node's view of it, and each node's report of its own transfers.
 //!
-//! Invariant: this node asks no other node unless changes are staged, the ring is changing, or a node still hands over
-//! data.
+//! Invariant: other nodes are queried only if changes are staged, the ring is changing, or a node is still handing over data.
 
 use super::ask;
 use crate::doors::http::admin::{changes, plan, transfers};
@@ -11,8 +9,7 @@ use crate::service::Service;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Returns `layout`, `transfers`, `plan` and `history`, as docs/http-ring.md describes them, or `error`, if this node
-/// cannot find them out.
+/// Returns `layout`, `transfers`, `plan` and `history` as described in docs/http-ring.md, or `error` on failure.
 pub(super) async fn gather(service: &Service) -> Value {
     match changes::with_history(service).await {
         Ok((layout, history)) => whole(service, layout, history).await,
@@ -52,14 +49,14 @@ fn is_any(list: &Value) -> bool {
     list.as_array().is_some_and(|list| !list.is_empty())
 }
 
-/// Returns the members whose progress counts, and the nodes that leave, by id.
+/// Returns the members whose progress is tracked, and the leaving nodes, by id.
 fn nodes_of(layout: &Value) -> BTreeMap<&str, &Value> {
     let lists = ["progress", "leaving"].map(|list| layout[list].as_array().into_iter().flatten());
     let nodes = lists.into_iter().flatten();
     nodes.filter_map(|node| Some((node["node"].as_str()?, node))).collect()
 }
 
-/// Returns the transfers of a node, in short.
+/// Returns a summary of a node's transfers.
 async fn transfers_of(service: &Service, id: &str, node: &Value) -> Value {
     let told = match node["http"].as_str() {
         _ if id == service.node().to_string() => {
@@ -79,7 +76,7 @@ fn silent(node: &Value, why: &str) -> Value {
     json!({ "node": node["node"], "name": node["name"], "error": why })
 }
 
-/// Replaces the lists of partitions by their lengths.
+/// Replaces the partition lists with their lengths.
 fn shortened(mut told: Value) -> Value {
     for (list, count) in [("incoming", "coming"), ("outgoing", "handing_over")] {
         told[count] = told[list].as_array().map_or(0, Vec::len).into();

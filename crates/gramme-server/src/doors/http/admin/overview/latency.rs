@@ -1,5 +1,5 @@
-//! Tells the latencies of the past five minutes, of this node or of all. They are too many for each status, so a dashboard asks for
-//! them when it opens.
+//! Reports the latency history of the past five minutes, for this node or for all. It is too large to include in every status, so the
+//! dashboard fetches it when it opens.
 
 use super::ask;
 use crate::doors::http::admin::cluster;
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Answers `GET /v1/cluster/latency`.
+/// `GET /v1/cluster/latency`.
 pub(in crate::doors::http) async fn of_node(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -27,7 +27,7 @@ pub(in crate::doors::http) async fn of_node(
     Ok(Json(own(&service)))
 }
 
-/// Answers `GET /v1/cluster/overview/latency`. Members that do not tell are left out.
+/// `GET /v1/cluster/overview/latency`. Members that do not respond are omitted.
 pub(in crate::doors::http) async fn of_all(
     State(service): State<Arc<Service>>,
     State(cached): State<Arc<super::Overview>>,
