@@ -1,12 +1,10 @@
-//! `gramme dev`: runs a whole cluster on this machine. Each node is a process of its own, which runs this binary as
-//! `gramme server`. So killing or freezing a node has the same effect as on real machines.
+//! `gramme dev`: runs a whole cluster on this machine. Each node is a separate `gramme server` process, so killing or pausing one has the
+//! same effect as on real machines.
 //!
-//! The first run makes the directory of the cluster; later runs start the same cluster with all its data. Only one
-//! `gramme dev` at a time can run on a directory. Through a socket in the directory, commands in other terminals kill,
-//! start, pause, resume, add and remove nodes.
+//! The first run creates the cluster's directory; later runs restart the same cluster with its data. Only one `gramme dev` at a time can
+//! use a directory. Commands in other terminals kill, start, pause, resume, add and remove nodes through a socket in it.
 //!
-//! Before it starts any node, the command checks everything that can be checked: the directory, its lock, and every
-//! port.
+//! Before it starts any node, the command checks everything that it can: the directory, its lock, and every port.
 
 mod control;
 mod directory;
@@ -24,7 +22,7 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over what it has, and goes\n\nNode i serves HTTP on PORT+10*i, the Redis protocol on the port after it, its peers on the next.\nCtrl-C stops all nodes; the directory keeps the data, and `gramme dev` on it goes on."
+    after_help = "Examples:\n  gramme dev                       three nodes, HTTP on 7400, 7410, 7420\n  gramme dev --nodes 5 --port 9000 --dir /tmp/five\n  gramme dev kill 1                kill -9, from another terminal\n  gramme dev start 1\n  gramme dev pause 2; gramme dev resume 2\n  gramme dev status\n  gramme dev add; gramme cluster plan       another node, which asks to join\n  gramme dev remove 1                      it hands over its data, and leaves\n\nNode i serves HTTP on PORT+10*i, Redis on the next port, and its peers on the one after that.\nCtrl-C stops all nodes. The data stays in the directory, and the next `gramme dev` resumes with it."
 )]
 pub(crate) struct Dev {
     #[command(subcommand)]
@@ -35,52 +33,52 @@ pub(crate) struct Dev {
 
 #[derive(Args, Clone, Debug)]
 struct Start {
-    /// How many nodes [default: 3]
+    /// The number of nodes [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
     nodes: Option<u16>,
     /// The first port [default: 7400]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Where nodes keep their rows [default: log]
+    /// The storage engine [default: log]
     #[arg(long, ignore_case = true)]
     engine: Option<Engine>,
     #[command(flatten)]
     place: Place,
 }
 
-/// The directory of the cluster, and the form of the output. Users may type these flags before or after an order.
+/// The cluster's directory and the output format. These flags may come before or after a subcommand.
 #[derive(Args, Clone, Debug)]
 struct Place {
     /// The cluster's directory
     #[arg(long, global = true, value_name = "DIR", default_value = "gramme-dev", value_parser = crate::support::paths::whole())]
     dir: PathBuf,
-    /// Print JSON: one object when the cluster is ready, one for each event
+    /// Print JSON: one object when the cluster is ready, and one per event
     #[arg(long, global = true)]
     json: bool,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 enum OrderCommand {
-    /// Make and start another node, and stage that it joins
+    /// Create and start another node, and stage its join
     #[command(
         after_help = "Examples:\n  gramme dev add\n  gramme dev add --zone rack-b\n\nThen: gramme cluster plan, and commit it by its hash."
     )]
     Add(Add),
-    /// Stage that a node leaves; when it has handed over its data, it is stopped for good
+    /// Stage a node's leave; it is stopped permanently once it has handed over its data
     #[command(
         after_help = "Example:\n  gramme dev remove 1\n\nThen: gramme cluster plan, and commit it by its hash."
     )]
     Remove(NodeOrder),
-    /// Kill a node at once, as a crash would (SIGKILL)
+    /// Kill a node immediately, like a crash (SIGKILL)
     #[command(after_help = "Example:\n  gramme dev kill 1")]
     Kill(NodeOrder),
-    /// Start a node that was killed or that ended by itself
+    /// Start a node that was killed or has exited
     #[command(after_help = "Example:\n  gramme dev start 1")]
     Start(NodeOrder),
-    /// Freeze a node: it keeps its connections but answers nothing (SIGSTOP)
+    /// Pause a node: it keeps its connections but stops responding (SIGSTOP)
     #[command(after_help = "Example:\n  gramme dev pause 1")]
     Pause(NodeOrder),
-    /// Let a paused node go on
+    /// Resume a paused node
     #[command(after_help = "Example:\n  gramme dev resume 1")]
     Resume(NodeOrder),
     /// Show the state of each node's process
@@ -90,7 +88,7 @@ enum OrderCommand {
 
 #[derive(Args, Clone, Debug)]
 struct Add {
-    /// The zone, whose nodes may fail together [default: a zone of its own]
+    /// Its zone: a failure domain, such as a rack [default: a new zone]
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
 }
@@ -102,15 +100,15 @@ struct NodeOrder {
     node: usize,
 }
 
-/// Where the nodes keep their rows.
+/// The nodes' storage engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Engine {
-    /// On disk, in tables: slower, but the keys need not fit into memory
+    /// On disk, in an LSM tree: slower, but the keys need not fit in memory
     Fjall,
     /// On disk, in a log, with all keys in memory
     Log,
-    /// In memory: a node that stops is empty when it returns
+    /// In memory: a node loses its data when it stops
     Memory,
 }
 
@@ -130,7 +128,7 @@ impl Dev {
         let Some(order) = self.order else { return self.start.run() };
         if self.start.makes_cluster() {
             return Err(Failure::usage(
-                "--nodes, --port and --engine say how to make a cluster: leave them out of an order to one that runs",
+                "--nodes, --port and --engine only apply when starting a cluster: leave them out of a command to a running one",
             ));
         }
         let place = &self.start.place;
@@ -147,7 +145,7 @@ impl Dev {
 }
 
 impl Start {
-    /// Whether the user has said how the cluster is to be made.
+    /// Returns whether any flag for creating a cluster was given.
     fn makes_cluster(&self) -> bool {
         self.nodes.is_some() || self.port.is_some() || self.engine.is_some()
     }
@@ -158,5 +156,5 @@ impl Start {
     }
 }
 
-/// The most nodes; larger clusters belong on several machines.
+/// The maximum number of nodes. Larger clusters belong on several machines.
 const NODES_MAX: i64 = 32;

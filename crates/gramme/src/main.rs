@@ -1,8 +1,8 @@
-//! The only program of Gramme. It runs a node or a local cluster, and has the commands for any cluster.
+//! The `gramme` binary. It runs a node or a local cluster, and has the commands for using and operating any cluster.
 //!
-//! Each command has its own file, first its arguments and then what it does. All commands share [`support::failure`] (one clear
-//! sentence and an exit code), [`support::nodes`] (how to find the cluster) and [`support::output`]. The code of a node is in
-//! `gramme-server`, and the client in `gramme-client`.
+//! Each command has its own file, with its arguments first and then its implementation. All commands share [`support::failure`] (one clear
+//! sentence and an exit code), [`support::nodes`] (how to find the cluster) and [`support::output`]. A node's code is in `gramme-server`,
+//! and the client is in `gramme-client`.
 #![forbid(unsafe_code)]
 
 mod arguments;

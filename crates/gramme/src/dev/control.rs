@@ -1,7 +1,7 @@
-//! Orders from another terminal. An order is one line of text through a Unix socket in the cluster's directory. The
-//! answer is one line of JSON, `{"ok": sentence}` or `{"error": sentence}`, with `nodes` for `status`.
+//! The control socket, a Unix socket in the cluster's directory through which other terminals command `gramme dev`. A request is one line
+//! of text. The reply is one line of JSON, `{"ok": message}` or `{"error": message}`, with `nodes` for `status`.
 //!
-//! The socket has the permissions of the directory: users who may write there may give orders.
+//! The socket has the directory's permissions: any user who can write there can send requests.
 
 use super::Place;
 use super::directory::DevCluster;
@@ -17,12 +17,12 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 
-/// An order to `gramme dev`.
+/// A request to a running `gramme dev`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Order {
-    /// Make and start another node, in this zone if one is named.
+    /// Create and start another node, optionally in this zone.
     Add(Option<String>),
-    /// Return the nodes through which this node can be told to leave.
+    /// Return the nodes through which this node's leave can be staged.
     Remove(usize),
     /// Stop a node that is not a member, and never start it again.
     Forget(usize),
@@ -33,7 +33,7 @@ pub(super) enum Order {
     Status,
 }
 
-/// An order, and the channel for its answer.
+/// A request, and the channel for its reply.
 pub(super) type Ordered = (Order, oneshot::Sender<Json>);
 
 impl fmt::Display for Order {
@@ -55,7 +55,7 @@ impl fmt::Display for Order {
 impl FromStr for Order {
     type Err = String;
     fn from_str(text: &str) -> Result<Order, String> {
-        let unknown = || format!("unknown order {text:?}");
+        let unknown = || format!("unknown command {text:?}");
         let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
         let node = || rest.parse().map_err(|_| unknown());
         match word {
@@ -72,8 +72,7 @@ impl FromStr for Order {
     }
 }
 
-/// Listens for orders. This process holds the lock on the directory, so an existing socket was left by an earlier
-/// process.
+/// Listens for requests. This process holds the directory lock, so any existing socket is stale.
 pub(super) fn listen(cluster: &DevCluster, orders: mpsc::Sender<Ordered>) -> Result<Listening, Failure> {
     let path = cluster.socket();
     if path.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
@@ -95,7 +94,7 @@ pub(super) fn listen(cluster: &DevCluster, orders: mpsc::Sender<Ordered>) -> Res
     Ok(Listening { path })
 }
 
-/// The open socket, which is removed when this value is dropped.
+/// Removes the socket file when dropped.
 pub(super) struct Listening {
     path: PathBuf,
 }
@@ -122,7 +121,7 @@ async fn serve(stream: UnixStream, orders: mpsc::Sender<Ordered>) -> Option<()> 
     stream.write_all(format!("{answer}\n").as_bytes()).await.ok()
 }
 
-/// Gives an order to the `gramme dev` that runs on a directory, and prints its answer.
+/// Sends a request to the `gramme dev` that runs on a directory, and prints its reply.
 pub(super) fn give(place: &Place, order: Order) -> Result<(), Failure> {
     let answer = order_at(place, order)?;
     if place.json {
@@ -134,7 +133,7 @@ pub(super) fn give(place: &Place, order: Order) -> Result<(), Failure> {
     }
 }
 
-/// Gives an order to the `gramme dev` that runs on a directory, and returns its answer.
+/// Sends a request to the `gramme dev` that runs on a directory, and returns its reply.
 pub(super) fn order_at(place: &Place, order: Order) -> Result<Json, Failure> {
     let path = place.dir.join("dev.sock");
     let answer = runtime()?.block_on(ask(&path, order)).map_err(|e| match e.kind() {
@@ -142,7 +141,7 @@ pub(super) fn order_at(place: &Place, order: Order) -> Result<Json, Failure> {
             "no `gramme dev` runs on {}: start it there, or name its directory with --dir",
             place.dir.display()
         )),
-        _ => Failure::io("cannot give an order through", &path, &e),
+        _ => Failure::io("cannot send a command through", &path, &e),
     })?;
     match answer["error"].as_str() {
         Some(why) => Err(Failure::failed(why)),
@@ -155,7 +154,7 @@ async fn ask(path: &Path, order: Order) -> std::io::Result<Json> {
     stream.write_all(format!("{order}\n").as_bytes()).await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
-    serde_json::from_str(&answer).map_err(|_| std::io::Error::other("it stopped while it was asked"))
+    serde_json::from_str(&answer).map_err(|_| std::io::Error::other("it stopped before replying"))
 }
 
 fn print_nodes(nodes: &[Json]) -> Result<(), Failure> {
@@ -171,10 +170,9 @@ fn print_nodes(nodes: &[Json]) -> Result<(), Failure> {
     print_line(&lines(&table))
 }
 
-/// The longest order: its name and the longest zone.
+/// The maximum length of a request: its name and the longest zone.
 const ORDER_BYTES_MAX: u64 = 512;
-/// The longest path of a Unix socket that all systems allow. Linux allows 107 bytes before the final zero, others only
-/// 103.
+/// The longest Unix socket path that all systems allow. Linux allows 107 bytes before the terminating NUL, others only 103.
 const SOCKET_PATH_BYTES_MAX: usize = 103;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The directory of a development cluster. The directory gets its final name only when it is complete, so that `gramme
-//! dev` never starts a half-made cluster.
+//! The directory of a development cluster. It is built under a temporary name and then renamed, so that `gramme dev` never starts a
+//! half-created cluster.
 //!
 //! ```text
 //! gramme-dev/dev.toml            how many nodes were ever made, which were removed, the first port, the engine
@@ -29,15 +29,15 @@ use std::path::{Path, PathBuf};
 pub(super) struct DevCluster {
     pub(super) dir: PathBuf,
     pub(super) made: Made,
-    /// Whether this command made the directory.
+    /// Whether this command created the directory.
     pub(super) new: bool,
 }
 
-/// How the cluster was made, and which nodes were added and removed since.
+/// The contents of `dev.toml`: how the cluster was created, and which nodes were added and removed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Made {
-    /// The number of nodes that were ever made; a node's number is never used again.
+    /// How many nodes were ever created. Node numbers are never reused.
     pub(super) nodes: u16,
     pub(super) port: u16,
     pub(super) engine: Engine,
@@ -51,8 +51,8 @@ pub(super) struct Owned {
     _lock: File,
 }
 
-/// Opens or makes the directory, and locks it. If the cluster differs from what the user asked for, or if a port is in
-/// use, this fails and changes nothing.
+/// Opens or creates the directory, and locks it. Fails without changing anything if the existing cluster does not match the flags, or if a
+/// port is in use.
 pub(super) fn open(start: &Start) -> Result<(DevCluster, Owned), Failure> {
     let cluster = read(start)?;
     if cluster.new {
@@ -91,7 +91,7 @@ fn read(start: &Start) -> Result<DevCluster, Failure> {
     Ok(DevCluster { dir, made, new })
 }
 
-/// Locks the directory until this process ends.
+/// Locks the directory until this process exits.
 fn own(cluster: &DevCluster) -> Result<Owned, Failure> {
     let path = cluster.dir.join("dev.lock");
     let file = File::create(&path).map_err(|e| Failure::io("cannot write", &path, &e))?;
@@ -130,7 +130,7 @@ impl DevCluster {
         self.dir.join(SOCKET)
     }
 
-    /// Returns how many nodes the cluster was made with; nodes with higher numbers were added later.
+    /// Returns how many nodes the cluster was created with. Nodes with higher numbers were added later.
     pub(super) fn first_nodes(&self) -> usize {
         first_nodes(&self.dir, &self.made).into()
     }
@@ -205,8 +205,7 @@ fn agree(dir: &Path, start: &Start, made: &Made) -> Result<(), Failure> {
     }
 }
 
-/// Returns how many nodes the cluster was made with, even if nodes were added or removed since: the cluster file lists
-/// the first nodes as members.
+/// Returns how many nodes the cluster was created with. The cluster file lists exactly those, even if nodes were added or removed since.
 fn first_nodes(dir: &Path, made: &Made) -> u16 {
     let file = ClusterFile::read(&dir.join(CLUSTER_FILE)).ok();
     file.and_then(|file| u16::try_from(file.layout.members().len()).ok()).unwrap_or(made.nodes)
@@ -230,8 +229,7 @@ fn make(dir: &Path, made: &Made) -> Result<(), Failure> {
     let filled = fill(&draft, made)
         .and_then(|()| fs::rename(&draft, dir).map_err(|e| Failure::io("cannot make", dir, &e)));
     if filled.is_err() {
-        // The caller gets the reason why the directory could not be filled. If this fails too, the draft stays, but is
-        // never started.
+        // Return the original error. If the cleanup fails too, the temporary directory stays, but is never started.
         drop(fs::remove_dir_all(&draft));
     }
     filled
@@ -260,7 +258,7 @@ fn member(made: &Made, node: usize) -> Result<Member, Failure> {
         name: format!("node-{node}"),
         address: made.address(node, PEER),
         http: made.address(node, HTTP),
-        // On one machine, a killed node is the only one that fails, so each node has its own zone.
+        // On one machine, nodes are killed individually, so each gets its own zone.
         zone: format!("zone-{node}"),
         weight: 1,
     })
@@ -300,7 +298,7 @@ pub(super) const DEV_FILE: &str = "dev.toml";
 const SOCKET: &str = "dev.sock";
 const NODES_DEFAULT: u16 = 3;
 const PORT_DEFAULT: u16 = 7400;
-/// The most copies, N; a smaller cluster has one copy on each node.
+/// The replication factor, N. A smaller cluster has one copy on each node.
 const COPIES: usize = 3;
 const PORTS_PER_NODE: usize = 10;
 const HTTP: usize = 0;
@@ -321,7 +319,7 @@ pub(super) mod tests {
         format!("{:?}", result.err().expect("should be refused"))
     }
 
-    /// Returns a port far below the range from which systems choose ports, and different for each process and test.
+    /// Returns a port well below the ephemeral range, which differs for each process and test.
     pub(in crate::dev) fn free_port(test: u16) -> u16 {
         10_000 + (std::process::id() % 200) as u16 * 100 + test * 20
     }

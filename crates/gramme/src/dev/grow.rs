@@ -1,8 +1,8 @@
-//! Adds nodes to a development cluster, and removes them. A new node gets the next number, its own id and the cluster
-//! file of all nodes, and asks the running nodes to join. A removed node is never started again.
+//! Adds nodes to a development cluster's directory, and removes them. A new node gets the next number, a new id and the shared cluster
+//! file, and asks the running nodes to let it join. A removed node is never started again.
 //!
-//! Invariant: `dev.toml` lists a new node durably before the node is started, and a removed one before it is stopped.
-//! If `dev.toml` does not count a node's directory, the node was never started, and its directory is made again.
+//! Invariant: `dev.toml` durably records a new node before it is started, and a removed node before it is stopped. A node directory that
+//! `dev.toml` does not count was therefore never started, and is recreated.
 
 use super::NODES_MAX;
 use super::directory::{DEV_FILE, DevCluster, Guest, Made, check_room, settings, write};
@@ -12,14 +12,13 @@ use gramme_core::limits::MEMBER_TEXT_BYTES_MAX;
 use std::fs::{self, File};
 
 impl DevCluster {
-    /// Makes the directory of another node, which will reach the cluster through the peer addresses in `seeds`.
-    /// Returns the node's number.
+    /// Creates the directory of a new node, which will reach the cluster through the peer addresses in `seeds`. Returns the node's number.
     pub(super) fn add(&mut self, zone: Option<&str>, seeds: &[String]) -> Result<usize, Failure> {
         let node = self.nodes();
         let made = Made { nodes: self.made.nodes + 1, ..self.made.clone() };
         if i64::from(made.nodes) > NODES_MAX {
             return Err(Failure::failed(format!(
-                "a development cluster has had {NODES_MAX} nodes at most, and this one has: more are a real cluster"
+                "a development cluster can have at most {NODES_MAX} nodes, including removed ones: for more, set up a real cluster"
             )));
         }
         check_room(&made)?;
@@ -43,7 +42,7 @@ impl DevCluster {
         Ok(node)
     }
 
-    /// Records that a node was removed for good.
+    /// Records that a node was permanently removed.
     pub(super) fn remove(&mut self, node: usize) -> Result<(), Failure> {
         let mut made = self.made.clone();
         made.removed.extend(u16::try_from(node));
@@ -63,8 +62,7 @@ impl DevCluster {
     }
 }
 
-/// Returns the settings of a node that no layout contains yet. If no zone is given, the node gets its own, as the
-/// first nodes do.
+/// Returns the settings of a node that is not in any layout yet. By default it gets its own zone, like the initial nodes.
 fn guest(node: usize, zone: Option<&str>, seeds: &[String]) -> Guest {
     let zone = zone.map_or_else(|| format!("zone-{node}"), str::to_string);
     let quoted = |text: String| toml::Value::String(text).to_string();
@@ -74,7 +72,7 @@ fn guest(node: usize, zone: Option<&str>, seeds: &[String]) -> Guest {
     }
 }
 
-/// Fails if a node cannot have this zone.
+/// Fails unless this is a valid zone name.
 pub(super) fn check_zone(zone: &str) -> Result<(), Failure> {
     if zone.trim().is_empty() || zone.len() > MEMBER_TEXT_BYTES_MAX || zone.chars().any(char::is_control) {
         return Err(Failure::usage(format!(

@@ -1,5 +1,5 @@
-//! `gramme dev add` and `remove`. The supervisor makes, starts and stops the nodes. This module stages that a node
-//! joins or leaves, through the running nodes, as `gramme cluster` does.
+//! `gramme dev add` and `remove`. The supervisor creates, starts and stops the nodes. This module stages the join or leave through the
+//! running nodes, as `gramme cluster` does.
 
 use super::Place;
 use super::control::{Order, order_at};
@@ -13,7 +13,7 @@ use serde_json::{Value as Json, json};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Adds a node, and stages that it joins.
+/// Adds a node, and stages its join.
 pub(super) fn add(place: &Place, zone: Option<String>) -> Result<(), Failure> {
     zone.as_deref().map_or(Ok(()), check_zone)?;
     let made = order_at(place, Order::Add(zone))?;
@@ -31,7 +31,7 @@ pub(super) fn add(place: &Place, zone: Option<String>) -> Result<(), Failure> {
     tell(place, &made, &format!("node {number} runs and its join is staged"))
 }
 
-/// Stages that a node leaves, or stops it at once if it never was a member.
+/// Stages a node's leave, or stops it immediately if it was never a member.
 pub(super) fn remove(place: &Place, node: usize) -> Result<(), Failure> {
     let found = order_at(place, Order::Remove(node))?;
     let name = found["name"].as_str().unwrap_or_default();
@@ -51,7 +51,7 @@ pub(super) fn remove(place: &Place, node: usize) -> Result<(), Failure> {
     tell(place, &found, &format!("the leave of node {node} is staged; after the commit it {later}"))
 }
 
-/// Whether a node is a member, or was one by any layout that the cluster remembers.
+/// Returns whether a node is a member, or was one in any layout that the cluster remembers.
 async fn was_member(through: &[String], name: &str) -> Result<bool, Error> {
     let client = client(through)?;
     let (status, history) = (client.status().await?, client.history().await?);
@@ -61,7 +61,7 @@ async fn was_member(through: &[String], name: &str) -> Result<bool, Error> {
     Ok(members.chain(came).any(|other| other == name))
 }
 
-/// Stops a node for good that never was a member, because it has nothing to hand over.
+/// Permanently stops a node that was never a member, and so has nothing to hand over.
 fn forget(place: &Place, node: usize) -> Result<(), Failure> {
     let told = order_at(place, Order::Forget(node))?;
     if place.json {
@@ -72,8 +72,7 @@ fn forget(place: &Place, node: usize) -> Result<(), Failure> {
     ))
 }
 
-/// Stages a change through the running nodes. It tries again for a while, because the cluster may not know a new node
-/// yet.
+/// Stages a change through the running nodes. Retries until `timeout`, because the cluster may not know a new node yet.
 fn stage(answer: &Json, change: &Json, patience: Duration) -> Result<(), Failure> {
     let through = through(answer);
     runtime()?.block_on(async {
@@ -110,7 +109,7 @@ fn through(answer: &Json) -> Vec<String> {
         .collect()
 }
 
-/// Returns the option that other commands need to find the cluster, if they need one.
+/// Returns the `--node` flag that other commands need to find the cluster, or nothing if they find it by default.
 fn named(answer: &Json) -> String {
     match through(answer).first().map(String::as_str) {
         None | Some("http://127.0.0.1:7400" | "http://127.0.0.1:7410" | "http://127.0.0.1:7420") => {
@@ -120,6 +119,6 @@ fn named(answer: &Json) -> String {
     }
 }
 
-/// The time within which a cluster hears of a new node.
+/// How long to wait for the cluster to learn of a new node.
 const HEARD_OF: Duration = Duration::from_secs(10);
 const AGAIN: Duration = Duration::from_millis(250);

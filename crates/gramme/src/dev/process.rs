@@ -1,8 +1,8 @@
-//! The process of one node: this program, run as `gramme server`.
+//! A node's child process: this program, run as `gramme server`.
 //!
-//! Invariant: the node's process never outlives this one. It reads from a pipe that this process holds open. When this
-//! process ends, for whatever reason, the pipe closes, and the server stops by itself. The node has its own process
-//! group, so that Ctrl-C reaches only this process, which then stops the nodes in order.
+//! Invariant: the child never outlives this process. It reads from a pipe that this process holds open. When this process exits for any
+//! reason, the pipe closes and the server stops. The child has its own process group, so that Ctrl-C reaches only this process, which then
+//! stops the nodes cleanly.
 
 use crate::cluster::SETTINGS_FILE;
 use crate::support::failure::Failure;
@@ -21,8 +21,8 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts the node whose settings and log are in `dir`, as one of `nodes` that share the memory of this machine. The
-    /// returned [`Child`] shows when the process ends.
+    /// Starts the node whose settings and log are in `dir`, as one of `nodes` that share this machine's memory. The caller waits on the
+    /// returned [`Child`] to learn when it exits.
     pub(crate) fn start(dir: &Path, node: usize, nodes: usize) -> Result<(Process, Child), Failure> {
         let log = open_log(&dir.join(LOG))?;
         let errors = log.try_clone().map_err(|e| Failure::io("cannot write", &dir.join(LOG), &e))?;
@@ -37,7 +37,7 @@ impl Process {
             .stderr(errors)
             .process_group(0);
         for (name, _) in std::env::vars_os() {
-            // Removes variables that would override the settings files of all nodes with the same value.
+            // Remove variables that would override every node's settings file with the same value.
             if OWN_SETTINGS.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
                 command.env_remove(name);
             }
@@ -54,14 +54,14 @@ impl Process {
         self.pid.as_raw_nonzero().get()
     }
 
-    /// Sends a signal. An error is ignored, because it means that the process has ended, which its [`Child`] shows.
+    /// Sends a signal. Errors are ignored: they mean that the process has exited, which its [`Child`] reports.
     pub(crate) fn signal(&self, signal: Signal) {
         let _gone = kill_process(self.pid, signal);
     }
 }
 
-/// Returns the file of this program. If a build has replaced the file while the cluster runs, this returns the running
-/// program instead, so that all nodes have the same release.
+/// Returns the path of this program. If a build has replaced the file while the cluster runs, returns the running executable instead, so
+/// that all nodes run the same release.
 fn own_binary() -> Result<PathBuf, Failure> {
     let named = std::env::current_exe()
         .map_err(|e| Failure::failed(format!("this program's own file cannot be found: {e}")))?;
@@ -69,7 +69,7 @@ fn own_binary() -> Result<PathBuf, Failure> {
     Ok(if !named.exists() && running.exists() { running.to_path_buf() } else { named })
 }
 
-/// Returns the last lines of a node's log, to report why it ended.
+/// Returns the last lines of a node's log, to report why it exited.
 pub(crate) fn last_words(dir: &Path) -> Vec<String> {
     let tail = || -> std::io::Result<String> {
         let mut file = File::open(dir.join(LOG))?;
@@ -93,7 +93,7 @@ fn open_log(path: &Path) -> Result<File, Failure> {
 
 /// The name of a node's log file.
 pub(crate) const LOG: &str = "log";
-/// A log longer than this is emptied when its node starts.
+/// A log longer than this is truncated when its node starts.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 const TAIL_BYTES: u64 = 4 << 10;
 const LAST_LINES: usize = 3;

@@ -1,6 +1,5 @@
-//! Finds out whether a node serves requests, by asking its `/readyz`. A node that is starting does not listen yet, or
-//! answers 503, so it is asked again until it answers 200. Meanwhile the caller watches the node's process. A node
-//! that asks to join serves no requests yet, but its start is complete.
+//! Waits for a node to start, by polling its `/readyz` until it returns 200. A starting node is not listening yet, or returns 503.
+//! Meanwhile the caller watches the node's process. A node that is asking to join serves no requests yet, but counts as started.
 
 use gramme_client::{Client, Options};
 use serde_json::Value as Json;
@@ -16,7 +15,7 @@ pub(crate) async fn ready(http: &str) {
     }
 }
 
-/// Waits until the node serves requests, or asks to join.
+/// Waits until the node serves requests, or is asking to join.
 pub(crate) async fn ready_or_asking(http: &str) {
     let asks = async {
         while layout_of(http).await.is_none_or(|layout| layout["is_member"] != false) {
@@ -29,14 +28,14 @@ pub(crate) async fn ready_or_asking(http: &str) {
     }
 }
 
-/// Waits until the node was removed from its cluster and has handed over all its data.
+/// Waits until the node has been removed from its cluster, and has handed over all its data.
 pub(super) async fn gone(http: &str) {
     while layout_of(http).await.is_none_or(|layout| layout["is_gone"] != true) {
         sleep(BETWEEN_LOOKS).await;
     }
 }
 
-/// Returns the layout as the node at `http` knows it, if the node answers.
+/// Returns the layout as the node at `http` sees it, or `None` if the node does not respond.
 async fn layout_of(http: &str) -> Option<Json> {
     let client = client(&[format!("http://{http}")]).ok()?;
     client.layout().await.ok()
@@ -60,5 +59,5 @@ async fn says_ready(http: &str) -> std::io::Result<bool> {
 
 const ANSWER: Duration = Duration::from_secs(1);
 const BETWEEN_QUESTIONS: Duration = Duration::from_millis(10);
-/// The time between two requests for a node's layout. Changes of the layout take longer than starts.
+/// Longer than the other interval, because layout changes take longer than starts.
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);

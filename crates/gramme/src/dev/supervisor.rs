@@ -1,7 +1,7 @@
-//! The parent process of a development cluster's nodes. It starts them, waits until they serve, carries out orders,
-//! reports nodes that end by themselves, and stops all nodes when it is asked to.
+//! The parent process of a development cluster's nodes. It starts them, waits until they are ready, executes control requests, reports
+//! nodes that exit unexpectedly, and stops all nodes on a signal.
 //!
-//! One loop handles all events and orders, one at a time, so that an order never finds a node between two states.
+//! One loop handles all events and requests, one at a time, so that a request never finds a node between two states.
 
 use super::control::{Order, Ordered, listen};
 use super::directory::{DevCluster, Owned};
@@ -17,22 +17,22 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// An event that the loop handles.
+/// Something that happened to a node. The first two fields are the node's number and the generation of its process.
 enum Event {
-    /// The process of a node ended. The first number is the node, the second says which of its processes.
+    /// The node's process exited.
     Ended(usize, u64, ExitStatus),
-    /// A node serves requests, or asks to join.
+    /// The node serves requests, or is asking to join.
     Ready(usize, u64),
-    /// A node was removed from the cluster and has handed over all its data.
+    /// The node was removed from the cluster, and has handed over all its data.
     Gone(usize, u64),
 }
 
 struct Node {
     process: Option<Process>,
     state: State,
-    /// The number of processes that this node has had. With it the loop recognises late events of an earlier process.
+    /// How many times the node has been started. It lets the loop ignore late events from an earlier process.
     life: u64,
-    /// Orders that get their answer with the node's next event.
+    /// Requests that get their reply at the node's next event.
     waiting: Vec<oneshot::Sender<Json>>,
 }
 
@@ -41,25 +41,25 @@ enum State {
     Starting,
     Running,
     Paused,
-    /// Killed by an order, but not yet ended.
+    /// Killed on request, but has not exited yet.
     Dying,
     Killed,
-    /// Ended without an order.
+    /// Exited unexpectedly.
     Dead,
-    /// Removed from the cluster: the process is being stopped, or has ended.
+    /// Removed from the cluster: the process is being stopped, or has exited.
     Removed,
 }
 
 struct Supervisor {
     cluster: DevCluster,
-    /// The number of nodes with which the cluster was made. Later nodes may never have become members.
+    /// How many nodes the cluster was created with. Later nodes may never have become members.
     first_nodes: usize,
     json: bool,
     nodes: Vec<Node>,
     events: mpsc::Sender<Event>,
 }
 
-/// Runs the cluster until it is told to stop.
+/// Runs the cluster until a stop signal arrives.
 pub(super) async fn supervise(cluster: DevCluster, json: bool, owned: Owned) -> Result<(), Failure> {
     let begun = Instant::now();
     let no_signals = |e| Failure::failed(format!("signals cannot be received: {e}"));
@@ -164,8 +164,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Handles a node that ended without an order. If the cluster is not ready yet and was made with this node, the
-    /// whole command fails. Otherwise the other nodes go on, and the user is told.
+    /// Handles a node that exited unexpectedly. If it is an initial node and the cluster is not ready yet, the whole command fails.
+    /// Otherwise the user is notified, and the other nodes keep running.
     fn died(&mut self, node: usize, status: ExitStatus, greeted: bool) -> Result<(), Failure> {
         let words = last_words(&self.cluster.node_dir(node));
         let log = self.cluster.node_dir(node).join(LOG);
@@ -187,20 +187,20 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Stops a node that has handed over all its data. If that cannot be recorded, the node runs on, and is stopped
-    /// after its next start.
+    /// Stops a node that has handed over all its data. If that cannot be recorded, the node keeps running, and is stopped after its next
+    /// start.
     fn gone(&mut self, node: usize) {
         if let Err(failure) = self.stop_for_good(node) {
             eprintln!("node {node} has handed over all it had, and runs on: {}", failure.sentence());
         }
     }
 
-    /// Stores durably that the node was removed, and then stops its process.
+    /// Durably records that the node was removed, and then stops its process.
     fn stop_for_good(&mut self, node: usize) -> Result<(), Failure> {
         self.cluster.remove(node)?;
         self.nodes[node].state = State::Removed;
         if let Some(process) = &self.nodes[node].process {
-            // Resumes a paused process first, because it handles no other signal while it is paused.
+            // A paused process handles no other signal, so resume it first.
             process.signal(Signal::CONT);
             process.signal(Signal::TERM);
         }
@@ -220,7 +220,7 @@ impl Supervisor {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].state != State::Removed).collect()
     }
 
-    /// Whether all nodes serve. A node that was added later and has ended does not count.
+    /// Returns whether all nodes are ready, ignoring any that were added later and have exited.
     fn is_ready(&self) -> bool {
         self.there().into_iter().all(|node| match self.nodes[node].state {
             State::Running => true,
@@ -229,14 +229,14 @@ impl Supervisor {
         })
     }
 
-    /// Returns the nodes that serve, except for one.
+    /// Returns the running nodes, except for one.
     fn running_but(&self, but: usize) -> Vec<usize> {
         (0..self.nodes.len())
             .filter(|node| *node != but && self.nodes[*node].state == State::Running)
             .collect()
     }
 
-    /// Adds the node's name, and the addresses of the other nodes, through which the node can be staged.
+    /// Adds the node's name to a reply, and the URLs of the other nodes, through which its join or leave can be staged.
     fn describe(&self, node: usize, answer: &mut Json) {
         answer["node"] = node.into();
         answer["name"] = format!("node-{node}").into();
@@ -248,7 +248,7 @@ impl Supervisor {
 
     fn answer(&mut self, node: usize, answer: Json) {
         for waiting in self.nodes[node].waiting.drain(..) {
-            // Sending fails if the sender of the order no longer waits. That is no error.
+            // Sending fails if the client has stopped waiting, which is fine.
             let _gone = waiting.send(answer.clone());
         }
     }
@@ -285,7 +285,7 @@ impl Supervisor {
         }
     }
 
-    /// Makes and starts another node. The order gets its answer when the node is ready.
+    /// Creates and starts another node. The request gets its reply when the node is ready.
     fn add(&mut self, zone: Option<&str>) -> Result<usize, Failure> {
         let running = self.running_but(self.nodes.len());
         if running.is_empty() {
@@ -298,8 +298,7 @@ impl Supervisor {
         Ok(node)
     }
 
-    /// Answers that a node can be told to leave. The node itself is stopped only when it has handed over its data;
-    /// until then all nodes serve as before.
+    /// Checks that a node can leave. It is stopped only once it has handed over its data; until then all nodes serve as before.
     fn remove(&self, node: usize) -> Json {
         if self.nodes[node].state == State::Removed {
             return json!({ "error": format!("node {node} was removed already") });
@@ -312,7 +311,7 @@ impl Supervisor {
         found
     }
 
-    /// Stops a node for good that is not a member.
+    /// Permanently stops a node that is not a member.
     fn forget(&mut self, node: usize) -> Option<Json> {
         if self.nodes[node].state == State::Removed {
             return Some(json!({ "error": format!("node {node} was removed already") }));
@@ -324,7 +323,7 @@ impl Supervisor {
         }
     }
 
-    /// Kills a node. Like all orders, it returns `None` if the answer follows with a later event.
+    /// Kills a node. Like the other request handlers, returns `None` if the reply has to wait for an event.
     fn kill(&mut self, node: usize) -> Option<Json> {
         match &self.nodes[node].process {
             Some(process) => {
@@ -399,7 +398,7 @@ impl Supervisor {
         for node in self.status().into_iter().filter(|node| node["process"] != State::Removed.as_str()) {
             nodes.add_row(["node", "http", "resp", "peer"].map(|key| node[key].to_string().replace('"', "")));
         }
-        // A cluster has at least one member, because it has at least as many members as copies.
+        // Never empty: a cluster has at least N members.
         let (first, last) = (there.first().copied().unwrap_or(0), there.last().copied().unwrap_or(0));
         let example = there.get(1).copied().unwrap_or(first);
         let to_default = self.cluster.http(first) == "127.0.0.1:7400";
@@ -422,7 +421,7 @@ impl Supervisor {
         ))
     }
 
-    /// Returns a `gramme dev` order for this directory, as the user types it.
+    /// Returns a `gramme dev` command line for this directory.
     fn command(&self, order: &str) -> String {
         let dir = &self.cluster.dir;
         match dir.to_str() {
@@ -431,10 +430,10 @@ impl Supervisor {
         }
     }
 
-    /// Stops all nodes. It asks them to end, and kills those that do not end in time.
+    /// Stops all nodes with SIGTERM, and kills those that do not exit in time.
     async fn stop(&mut self, events: &mut mpsc::Receiver<Event>) {
         for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {
-            // Resumes a paused process first, because it handles no other signal while it is paused.
+            // A paused process handles no other signal, so resume it first.
             process.signal(Signal::CONT);
             process.signal(Signal::TERM);
         }
@@ -479,7 +478,7 @@ impl State {
     }
 }
 
-/// How many events and how many orders may wait. Further senders wait for room.
+/// The capacity of the event and request queues. Senders wait when one is full.
 const QUEUE: usize = 64;
-/// The time in which a server finishes its requests, and a little more.
+/// Slightly longer than a server takes to finish its requests.
 const POLITE: Duration = Duration::from_secs(10);

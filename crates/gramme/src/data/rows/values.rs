@@ -1,25 +1,25 @@
-//! Reads JSON objects that are not one on each line: they may all be in one array, which may be a member of
-//! an object, or take several lines each.
+//! Reads JSON objects that are not one per line: they may span several lines each, or be the elements of one array, which may itself be
+//! nested in an object.
 
 use super::lines::{BYTE_ORDER_MARK, ROWS_HINT};
 use super::unreadable;
 use gramme_core::limits::ROW_BYTES_MAX;
 use std::io::BufRead;
 
-/// The JSON objects of a file.
+/// A streaming reader of a file's JSON objects.
 #[derive(Debug)]
 pub(super) struct Values {
     line: u64,
     /// The line where the array begins, while the reader is inside it.
     array: Option<u64>,
-    /// The first value, if `first` has read it already.
+    /// The first value, if `peek_first` has already read it.
     held: Option<(u64, Vec<u8>)>,
     /// How many objects are open around the array.
     wrappers: usize,
 }
 
 impl Values {
-    /// Whether a file with this beginning has its objects in an array, or on several lines each.
+    /// Returns whether a file that starts like this has its objects in an array, or spread over several lines.
     pub(super) fn are_in(beginning: &[u8]) -> bool {
         let text = beginning.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(beginning).trim_ascii_start();
         let first =
@@ -32,7 +32,7 @@ impl Values {
         Values { line: 1, array: None, held: None, wrappers: 0 }
     }
 
-    /// Skips to the array that a member of the file's object holds. A name with dots leads through nested objects.
+    /// Skips to the array in a field of the file's top-level object. A dotted path leads through nested objects.
     pub(super) fn enter<R: BufRead>(&mut self, input: &mut R, path: &str) -> Result<(), String> {
         let mut rest = path;
         loop {
@@ -52,7 +52,7 @@ impl Values {
         Ok(())
     }
 
-    /// Skips to the value of the member with which a path begins. Returns the rest of the path, if there is one.
+    /// Skips to the value of the path's first field. Returns the rest of the path, if any.
     fn find_member<'p, R: BufRead>(
         &mut self,
         input: &mut R,
@@ -88,7 +88,7 @@ impl Values {
         Ok(Some(name))
     }
 
-    /// Reads what follows the array, to notice a file that is cut off or has more rows.
+    /// Reads what follows the array, to detect a file that is truncated or has more rows.
     fn leave<R: BufRead>(&mut self, input: &mut R) -> Result<(), String> {
         for _ in 0..std::mem::take(&mut self.wrappers) {
             while self.member_name(input)?.is_some() {
@@ -104,7 +104,7 @@ impl Values {
         }
     }
 
-    /// Skips blanks, and then `byte` if it comes next. Returns whether it did.
+    /// Skips whitespace, and then `byte` if it comes next. Returns whether it did.
     fn skip_past<R: BufRead>(&mut self, input: &mut R, byte: u8) -> Result<bool, String> {
         self.skip_blanks(input)?;
         let is_next = peek(input)? == Some(byte);
@@ -120,7 +120,7 @@ impl Values {
         Ok(())
     }
 
-    /// Returns the first value without removing it.
+    /// Returns the first value without consuming it.
     pub(super) fn first<R: BufRead>(&mut self, input: &mut R) -> Result<Option<&[u8]>, String> {
         self.held = self.next(input)?;
         Ok(self.held.as_ref().map(|(_, value)| &**value))
@@ -196,10 +196,10 @@ fn peek<R: BufRead>(input: &mut R) -> Result<Option<u8>, String> {
     Ok(input.fill_buf().map_err(unreadable)?.first().copied())
 }
 
-/// Whether this byte separates values, or ends a value that is neither text nor an object.
+/// Returns whether this byte separates values, and so ends a number or literal.
 fn is_between(byte: u8) -> bool {
     byte.is_ascii_whitespace() || matches!(byte, b',' | b']')
 }
 
-/// The most members that a message names.
+/// The maximum number of field names that a message lists.
 const NAMES_SHOWN_MAX: usize = 10;

@@ -1,5 +1,5 @@
-//! Writes rows to a file. The columns are those that the user chose. Without a choice, JSON lines have all columns,
-//! and TSV and CSV those of the first row.
+//! Writes rows to a file, with the columns that the user chose. By default JSON Lines has all columns, and TSV and CSV have those of the
+//! first row.
 
 use super::lines::BYTE_ORDER_MARK;
 use super::object::{self, Object};
@@ -12,30 +12,29 @@ pub(crate) struct Writer<W: Write> {
     output: W,
     format: Format,
     columns: Vec<String>,
-    /// Whether the user chose the columns, so that others are left out.
+    /// Whether the user chose the columns, so that others are omitted.
     chosen: bool,
     /// Chosen columns that no row has had so far.
     unseen: Vec<String>,
     header_due: bool,
     verbatim: bool,
-    /// How many fields got an apostrophe before them.
+    /// How many fields were prefixed with an apostrophe.
     pub(crate) formulas: u64,
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins a file. If `columns` is empty, the rows decide the columns.
+    /// If `columns` is empty, the rows determine the columns.
     pub(crate) fn new(output: W, format: Format, columns: Vec<String>) -> Writer<W> {
         let (chosen, unseen) = (!columns.is_empty(), columns.clone());
         Writer { output, format, columns, chosen, unseen, header_due: true, verbatim: false, formulas: 0 }
     }
 
-    /// Sets whether [`formulas`] are written as they are.
+    /// Sets whether [`formulas`] are written unescaped.
     pub(crate) fn verbatim(self, verbatim: bool) -> Writer<W> {
         Writer { verbatim, ..self }
     }
 
-    /// Writes a value as a row, or returns why this format cannot hold it. The outer error means that the output
-    /// failed.
+    /// Writes a value as a row, or returns why this format cannot represent it. The outer error is an I/O failure.
     pub(crate) fn row(&mut self, value: &[u8]) -> io::Result<Result<(), String>> {
         let text = std::str::from_utf8(value).map(str::trim).unwrap_or_default();
         let Ok(row) = object::object(text) else {
@@ -61,7 +60,7 @@ impl<W: Write> Writer<W> {
         Ok(Ok(()))
     }
 
-    /// Completes the file. Returns the output, and the chosen columns that no row had.
+    /// Finishes the file. Returns the output, and the chosen columns that no row had.
     pub(crate) fn finish(mut self) -> io::Result<(W, Vec<String>)> {
         if self.header_due && self.format != Format::Jsonl && !self.columns.is_empty() {
             self.header()?;
@@ -110,9 +109,8 @@ impl<W: Write> Writer<W> {
         Ok(fields)
     }
 
-    /// Writes the header. If names have spaces around them, the names are quoted, because a reader would otherwise
-    /// remove the spaces. If names have NULs, a byte-order mark comes first, because the file would otherwise look
-    /// like UTF-16.
+    /// Writes the header. Names are quoted if any has surrounding spaces, which a reader would otherwise trim. If a name contains a NUL, a
+    /// byte-order mark comes first, so that the file is not mistaken for UTF-16.
     fn header(&mut self) -> io::Result<()> {
         let columns = self.columns.clone();
         if columns.iter().any(|name| name.contains('\0')) {
@@ -133,7 +131,7 @@ impl<W: Write> Writer<W> {
         if self.format == Format::Tsv {
             return writeln!(self.output, "{}", fields.join("\t"));
         }
-        // A reader would skip this byte-order mark or this blank line, unless it is in quotes.
+        // A reader would skip a byte-order mark or a blank line, unless it is quoted.
         let passed_over =
             fields[0].starts_with(BYTE_ORDER_MARK) || fields.len() == 1 && fields[0].trim().is_empty();
         let style = if quoted || passed_over { csv::QuoteStyle::Always } else { csv::QuoteStyle::Necessary };

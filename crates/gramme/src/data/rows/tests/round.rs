@@ -1,4 +1,4 @@
-//! If a format writes rows, the same format reads the same rows back. And earlier exports can still be read.
+//! Round trips: every format reads back the rows that it wrote, and earlier exports remain readable.
 
 use super::*;
 use indexmap::IndexMap;
@@ -33,7 +33,7 @@ fn what_was_read_is_written_back_byte_for_byte() {
     }
 }
 
-/// Returns text with all characters that have a special meaning in some format.
+/// Generates text with all the characters that are special in some format.
 fn text() -> impl Strategy<Value = String> {
     let piece = prop_oneof![
         3 => "[a-z0-9]{1,4}".boxed(),
@@ -45,7 +45,7 @@ fn text() -> impl Strategy<Value = String> {
     prop::collection::vec(piece, 0..6).prop_map(|pieces| pieces.concat())
 }
 
-/// Returns rows with the same columns, each with its own key.
+/// Generates rows with the same columns and distinct keys.
 fn rows() -> impl Strategy<Value = (String, Vec<IndexMap<String, String>>)> {
     let names =
         prop::collection::btree_set(text(), 1..5).prop_map(|names| names.into_iter().collect::<Vec<_>>());
@@ -71,7 +71,7 @@ fn any_rows_that_a_format_can_hold_come_back_equal() {
     );
     let formats = prop::sample::select(vec![Format::Csv, Format::Tsv, Format::Jsonl]);
     let all = runner.run(&(formats, rows()), |(format, (key, rows))| {
-        // In TSV, which has no quotes, a last column without a name looks like one separator too many.
+        // TSV has no quoting, so an unnamed last column looks like a trailing separator.
         let has_last_name =
             |row: &IndexMap<String, String>| row.last().is_some_and(|(name, _)| !name.is_empty());
         prop_assume!(format != Format::Tsv || rows.iter().all(has_last_name));
