@@ -1,6 +1,6 @@
-//! The scenarios by id: D1 to D24, some for bugs of Riak, and some with Redis clients. A scenario fixes the kind of
-//! cluster, the faults and the steps of the clients, and may demand more than the rules that hold for every run. Its
-//! runs have ordinary plans, which can be shrunk, kept and replayed. `docs/simulator.md` lists the scenarios.
+//! The scenarios, by id: D1 to D24, some that reproduce Riak bugs, and some with Redis clients. A scenario fixes the kind of cluster, the
+//! faults and the clients' steps, and may check more than the rules that hold for every run. Its runs have ordinary plans, which can be
+//! shrunk, saved and replayed. `docs/simulator.md` lists the scenarios.
 
 pub mod expectations;
 pub mod faults;
@@ -27,17 +27,17 @@ pub struct Scenario {
     /// Sets the options that the scenario fixes.
     pub set: fn(&mut Knobs, &mut Rng),
     pub faults: fn(&mut Script),
-    /// Changes the steps that were drawn for the clients.
+    /// Adjusts the randomly generated steps of the clients.
     pub shape: fn(&Knobs, &mut Vec<Vec<Step>>),
     /// An additional checker for the runs of the scenario.
     pub also: fn(&Evidence, &Facts) -> Vec<Violation>,
-    /// The events that a batch of [`BATCH`] runs or more must have met; otherwise it proves nothing.
+    /// The events that a batch of [`BATCH`] or more runs must cover to prove anything.
     pub must: &'static [&'static str],
-    /// An event that the promises allow but that must be rare, and how often it may happen in a thousand runs.
+    /// An event that the guarantees allow but that must be rare, and how often it may happen in a thousand runs.
     pub rare: Option<(&'static str, u64)>,
 }
 
-/// A batch of this many runs must have met the events that the scenario is about.
+/// A batch of this many runs must cover the scenario's events.
 pub const BATCH: u64 = 20;
 
 impl Scenario {
@@ -79,14 +79,14 @@ impl Scenario {
     }
 }
 
-/// Removes the time to live of a value. Where clocks jump by weeks, nobody can say when it expires.
+/// Removes the TTL of a value, because its expiry is unpredictable when clocks jump by weeks.
 fn immortal(step: &mut Step) {
     if let Action::Put { ttl_ms, .. } = &mut step.action {
         *ttl_ms = 0;
     }
 }
 
-/// Removes the R and W of a step, because a client that asks for all homes would wait for the slowest.
+/// Resets a step's R and W to the defaults, because a client that requires all homes would wait for the slowest.
 fn undemanding(step: &mut Step) {
     match &mut step.action {
         Action::Get { r, pr } => (*r, *pr) = (0, 0),
@@ -123,7 +123,7 @@ const fn scenario(id: &'static str, about: &'static str, faults: fn(&mut Script)
 
 /// Every scenario, in order of id.
 pub const ALL: [Scenario; 52] = [
-    scenario("D1", "halves, a lonely node, a bridge, one-way cuts, one after the other", |s| {
+    scenario("D1", "network partitions: halves, an isolated node, a bridge, one-way links", |s| {
         let mut at = BEGIN_MS;
         while at < s.length_ms {
             let span = at..at + s.rng.between(400, 1_500);
@@ -149,7 +149,7 @@ pub const ALL: [Scenario; 52] = [
         set: |knobs, _| knobs.linger_ms = LATE_MS,
         ..scenario(
             "D2",
-            "frames are lost, doubled, overtake each other, and some are twenty minutes late",
+            "frames are lost, duplicated and reordered, and some are twenty minutes late",
             |s| {
                 s.at(BEGIN_MS, Fault::Loss { permille: 100 });
                 s.at(BEGIN_MS, Fault::Duplicate { permille: 300 });
@@ -186,7 +186,7 @@ pub const ALL: [Scenario; 52] = [
         must: &["restored", "mistrusted", "refilled"],
         ..scenario(
             "D5",
-            "one directory is replaced by an old copy of itself, of three weeks ago now and then",
+            "one directory is replaced by an old copy of itself, sometimes three weeks old",
             |s| {
                 let host = s.host();
                 let copied = s.rng.between(BEGIN_MS, 2_500);
@@ -241,7 +241,7 @@ pub const ALL: [Scenario; 52] = [
     }),
     Scenario {
         set: |knobs, _| knobs.mix = Mix::Churn,
-        ..scenario("D10", "a node is down for three weeks while keys are deleted and made again", |s| {
+        ..scenario("D10", "a node is down for three weeks while keys are deleted and recreated", |s| {
             let host = s.host();
             s.at(1_200, Fault::PowerOff { host });
             for host in 0..s.hosts {
@@ -254,7 +254,7 @@ pub const ALL: [Scenario; 52] = [
     Scenario {
         set: |knobs, _| knobs.mix = Mix::Churn,
         must: &["hint stored"],
-        ..scenario("D11", "a fallback with hints is cut off until everyone else has gone on", |s| {
+        ..scenario("D11", "a fallback with hints is cut off until everyone else has moved on", |s| {
             let (home, fallback) = s.pair();
             s.down(BEGIN_MS..1_800, home);
             s.cut_off(1_900..s.length_ms, &[fallback], false);
@@ -280,7 +280,7 @@ pub const ALL: [Scenario; 52] = [
         must: &["hint stored"],
         ..scenario(
             "D13",
-            "a delete meets two homes and a fallback, the key is made again, the fallback returns",
+            "a delete reaches two homes and a fallback, the key is recreated, the fallback returns",
             |s| {
                 let (home, fallback) = s.pair();
                 s.down(900..2_500, home);
@@ -325,7 +325,7 @@ pub const ALL: [Scenario; 52] = [
     Scenario {
         set: |knobs, _| (knobs.w, knobs.mix) = (3, Mix::Roaming),
         must: &["put failed"],
-        ..scenario("D21", "W cannot be reached for long; what was half done surfaces later", |s| {
+        ..scenario("D21", "W cannot be reached for a long time; partial writes surface later", |s| {
             let mut at = BEGIN_MS;
             while at < s.length_ms {
                 let (a, b) = s.pair();
@@ -377,7 +377,7 @@ pub const ALL: [Scenario; 52] = [
         must: &["thawed", "retry adopted"],
         ..scenario(
             "riak-2A9",
-            "coordinators are frozen in the middle of writes that nobody looked before",
+            "coordinators are frozen in the middle of blind writes",
             |s| {
                 let mut at = BEGIN_MS;
                 while at < s.length_ms {
@@ -431,7 +431,7 @@ pub const ALL: [Scenario; 52] = [
     redis::FAULTS,
 ];
 
-/// Returns a violation unless at least `percent` of a hundred writes of clients were acknowledged.
+/// Returns a violation unless at least `percent` % of the clients' writes were acknowledged.
 fn answered_at_least(evidence: &Evidence, percent: usize) -> Vec<Violation> {
     let puts = &evidence.history.puts;
     let acknowledged = puts.iter().filter(|op| op.outcome == Outcome::Applied).count();
@@ -439,7 +439,7 @@ fn answered_at_least(evidence: &Evidence, percent: usize) -> Vec<Violation> {
         return Vec::new();
     }
     let text = format!(
-        "only {acknowledged} of {} writes were acknowledged: at least {percent} % are asked",
+        "only {acknowledged} of {} writes were acknowledged: at least {percent} % are required",
         puts.len()
     );
     vec![Violation::new("availability", text)]

@@ -1,4 +1,4 @@
-//! Measurements that repeat figures of the Dynamo paper, or serve a profiler.
+//! Measurements that reproduce figures of the Dynamo paper, or serve a profiler.
 
 pub mod balance;
 pub mod cost;

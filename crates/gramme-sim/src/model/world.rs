@@ -1,6 +1,6 @@
-//! The nodes of a walk, the messages between them, and the truth: every write with its full causal past.
+//! The state of a walk: its nodes, the messages between them, and the true history of every write with its full causal past.
 //!
-//! The walk knows a write by its request id, which is the number of the write. Two attempts at one write count as one.
+//! A write is identified by its request id, which is its index. Two attempts at one write count as one.
 
 mod parts;
 
@@ -25,11 +25,10 @@ pub(super) const HOMES: [usize; 3] = [0, 1, 2];
 pub(super) const FALLBACK: usize = 3;
 pub(super) const NODES: usize = 4;
 pub(super) const KEYS: usize = 2;
-/// The most writes of one walk. Once clients have made as many, they write nothing more.
+/// The maximum number of writes in one walk. After that, clients stop writing.
 pub(super) const WRITES_MAX: usize = 64 * PAST_WORDS;
 const PAST_WORDS: usize = 4;
-/// How far one node's time may be behind another's, and how long a value may live, in ticks. There is one tick for each
-/// attempt at a write.
+/// How far one node's time may lag behind another's, and the maximum TTL, in ticks. There is one tick for each attempt at a write.
 const LAG_MAX: u64 = 4;
 const LIFE_MAX: u64 = 24;
 
@@ -42,16 +41,16 @@ pub(super) struct World<'a> {
     pub(super) writes: Vec<Write>,
     pub(super) contexts: Vec<Held>,
     pub(super) tally: Tally,
-    /// Whether clients repeat writes, however late. They do in half of the walks.
+    /// Whether clients retry writes, however late. They do in half of the walks.
     pub(super) clients_retry: bool,
-    /// Whether clients add to numbers.
+    /// Whether clients add to counters.
     pub(super) counts: bool,
     /// Whether clients change sets.
     pub(super) sets: bool,
-    /// What kind of collection these are.
+    /// The type of those collections.
     pub(super) kind: Kind,
     pub(super) streams: super::streams::History,
-    /// How many runs a number keeps; see [`gramme_core::counter`].
+    /// How many runs a counter keeps; see [`gramme_core::counter`].
     pub(super) runs_kept: usize,
     /// Whether homes remove tombstones. They do in most walks.
     pub(super) reclaims: bool,
@@ -59,7 +58,7 @@ pub(super) struct World<'a> {
     pub(super) expires: bool,
     lags: [u64; NODES],
     pub(super) broken: Option<(Promise, String)>,
-    /// The close of an incarnation that is under way. `finals` has the final sets of the closed incarnations.
+    /// The close of an incarnation that is in progress. `finals` has the final sets of the closed incarnations.
     pub(super) closing: Option<super::ending::Proposal>,
     pub(super) finals: Vec<(Incarnation, SeenRow)>,
     pub(super) lives: u64,
@@ -116,12 +115,12 @@ impl<'a> World<'a> {
         Incarnation(self.lives)
     }
 
-    /// Returns the time up to which expired values are dead at a node.
+    /// Returns the time up to which a node treats values as expired.
     pub(super) fn past(&self, at: usize) -> u64 {
         self.ticks.saturating_sub(LAG_MAX + self.lags[at])
     }
 
-    /// Lets so much time pass that every value with a lifetime has expired.
+    /// Advances time until every value with a TTL has expired.
     pub(super) fn pass(&mut self) {
         self.ticks += LIFE_MAX + 2 * LAG_MAX;
     }
@@ -161,7 +160,7 @@ impl<'a> World<'a> {
         self.attempt(at, number);
     }
 
-    /// Notes that a client writes. Returns the number of the write.
+    /// Records a client's write, and returns its index.
     pub(super) fn begin(&mut self, held: &Held, delete: bool, adds: i64, lives: u64) -> usize {
         self.tally.writes += 1;
         self.tally.deletes += u64::from(delete);
@@ -187,8 +186,8 @@ impl<'a> World<'a> {
         self.write(at, &blind, false);
     }
 
-    /// Does one attempt at a write. If the coordinator has the write from an earlier attempt, it sends its record
-    /// again; otherwise it gives the write a dot.
+    /// Makes one attempt at a write. If the coordinator has the write from an earlier attempt, it resends its record; otherwise it assigns
+    /// a dot.
     pub(super) fn attempt(&mut self, at: usize, number: usize) {
         let (key, context) = (self.writes[number].key, self.writes[number].context.clone());
         let local = self.nodes[at].live.records[key].clone();
@@ -201,7 +200,7 @@ impl<'a> World<'a> {
         self.take(at, number, &local, &context, sibling);
     }
 
-    /// Lets a coordinator store a write in the place of what the context covers, and send it to the others.
+    /// Lets a coordinator store a write in place of what the context covers, and replicate it.
     pub(super) fn take(
         &mut self,
         at: usize,
@@ -212,7 +211,7 @@ impl<'a> World<'a> {
     ) {
         let (key, dot) = (self.writes[number].key, sibling.dot);
         if local.clock.last_of(dot.incarnation).is_some_and(|run| run.hi >= dot.n) {
-            let what = format!("key {key}: write {number} would be {dot}, which has been already");
+            let what = format!("key {key}: write {number} would be {dot}, which is already in use");
             self.broken = Some((Promise::DotsOnce, what));
             return;
         }
@@ -253,7 +252,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Sends a coordinator's record to the homes and, at times, to the fallback.
+    /// Sends a coordinator's record to the homes, and sometimes to the fallback.
     fn replicate(&mut self, at: usize, key: usize, record: &Rc<Record>) {
         let stamp = self.nodes[at].live.vouched();
         for to in HOMES.into_iter().filter(|&to| to != at) {
@@ -271,8 +270,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Merges a record from another node, as a replica does: it checks the tripwire, refuses void writes, ignores late
-    /// ones, joins the rest, and notes what it has seen. Returns `false` if it refused the record.
+    /// Merges a record from another node, as a replica does: it checks the tripwire, refuses void writes, ignores stale ones, joins the
+    /// rest, and updates its seen clock. Returns `false` if it refused the record.
     pub(super) fn merge(&mut self, at: usize, key: usize, record: &Record, stamp: &Frontier) -> bool {
         let mine = self.nodes[at].live.records[key].clone();
         let frontier = self.nodes[at].live.frontier.clone();
@@ -319,7 +318,7 @@ impl<'a> World<'a> {
         true
     }
 
-    /// Cuts down the clock of a record that a node has changed, as far as its frontier allows.
+    /// Prunes the clock of a record that a node has changed, as far as its frontier allows.
     fn leaner(&mut self, at: usize, after: Record, before: &Record) -> Record {
         let runs = after.clock.span();
         let after = lean(after, before, &self.nodes[at].live.vouched(), 0);
@@ -327,9 +326,8 @@ impl<'a> World<'a> {
         after
     }
 
-    /// Checks that no acknowledged value shows at a home after the home has removed a tombstone that was newer: in an
-    /// `lww` bucket the tombstone hid the value wherever both were. Values that only the fallback took are left out,
-    /// since no home knows of them.
+    /// Checks that no acknowledged value appears at a home after the home has removed a newer tombstone: in an `lww` bucket, the tombstone
+    /// hid the value wherever both were stored. Values that only the fallback accepted are excluded, since no home knows of them.
     fn check_hidden(&mut self, at: usize, key: usize, before: &Record) {
         let live = &self.nodes[at].live;
         let is_shown = |s: &Sibling| {
@@ -389,7 +387,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Lets `from` ask `to` for all writes that `from` has not seen, or for all writes if `from` has lost its data.
+    /// Lets `from` request from `to` all writes that `from` has not seen, or all writes if `from` has lost its data.
     pub(super) fn pull(&mut self, from: usize, to: usize) {
         let live = &self.nodes[from].live;
         let seen = if live.is_joining() { Rc::default() } else { live.seen.clone() };
@@ -440,7 +438,7 @@ impl<'a> World<'a> {
         self.tell(|| format!("node {at} has pulled from node {from}"));
     }
 
-    /// Lets a home tell another one what it has durably seen.
+    /// Lets a home report to another what it has durably seen.
     pub(super) fn report(&mut self, from: usize, to: usize) {
         let node = &self.nodes[from];
         if node.live.is_joining() || node.durable.is_joining() {
@@ -454,8 +452,8 @@ impl<'a> World<'a> {
     pub(super) fn sync(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.durable = node.live.clone();
-        // A record holds a write if it shows the write, or one whose client had seen it. Its clock proves nothing: a
-        // home that has lost a key in silence may claim to have seen what it has forgotten.
+        // A record holds a write if it contains that write, or one whose client had seen it. Its clock proves nothing: a home that has
+        // silently lost a key may claim to have seen what it has forgotten.
         let held = node.durable.records.clone().map(|record| {
             writes_of(&record).fold(Past::default(), |mut held, write| {
                 held.add(write);
@@ -480,14 +478,14 @@ impl<'a> World<'a> {
         store.settling = Settling::default();
         let node = &mut self.nodes[at];
         (node.live, node.durable, node.alive) = (store.clone(), store, true);
-        // Nobody acknowledges a write that its coordinator has lost, even if it arrives elsewhere later.
+        // A write that its coordinator has lost is never acknowledged, even if it arrives elsewhere later.
         let is_lost = |write: &&mut Write| !write.acked && write.holders >> at & 1 == 0;
         self.writes.iter_mut().filter(is_lost).for_each(|write| write.coordinators &= !(1 << at));
         self.tally.restarts += 1;
     }
 
-    /// Takes a replica's data away, because its disk was lost, replaced by a backup or given up. The replica begins
-    /// empty with a new incarnation. The records of the backup are sent to the other homes, as late messages would be.
+    /// Discards a replica's data, because its disk was lost, replaced with a backup or given up. The replica restarts empty with a new
+    /// incarnation. The backup's records are sent to the other homes as late messages.
     pub(super) fn quarantine(&mut self, at: usize, backup: Option<Store>) {
         let mut store = Store::new(self.new_life());
         if at != FALLBACK {
@@ -526,7 +524,7 @@ pub(super) fn writer_of(sibling: &Sibling) -> usize {
     sibling.request.0 as usize
 }
 
-/// Shows a record in one line: the runs of its clock, and its siblings with their writes.
+/// Formats a record on one line: the intervals of its clock, and its siblings with their writes.
 fn brief(record: &Record) -> String {
     let runs = record.clock.intervals().iter();
     let runs: Vec<String> = runs.map(|i| format!("{}({},{}]", i.incarnation.0, i.lo, i.hi)).collect();

@@ -1,13 +1,12 @@
-//! What scenarios demand beyond the rules: how long clients wait, how many requests are answered, and how soon
-//! tombstones are removed. All times are simulated, and the same on every machine.
+//! What scenarios check beyond the usual rules: latency, throughput, and how soon tombstones are removed. All times are simulated, and so
+//! the same on every machine.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::harness::course::Facts;
 use gramme_core::{NodeId, Outcome};
 use std::ops::Range;
 
-/// One operation of a client: the client and the node, the time and duration in milliseconds, and whether the operation
-/// succeeded.
+/// One client operation: the client and the node, its start and duration in milliseconds, and whether it succeeded.
 struct Asked {
     client: usize,
     by: Option<NodeId>,
@@ -45,9 +44,8 @@ fn p99_ms(asked: &[Asked], within: Range<u64>, but: NodeId) -> f64 {
     took.get(at).copied().unwrap_or_default()
 }
 
-/// D8: the other nodes have fifteen seconds to notice the slow node. After that, clients may wait at most three times
-/// as long as before, at the 99th percentile. Requests that the slow node itself coordinates do not count, because
-/// they wait for its disk.
+/// D8: the other nodes have fifteen seconds to notice the slow node. After that, p99 latency may be at most three times what it was before.
+/// Requests that the slow node itself coordinates do not count, because they wait for its disk.
 pub fn slow_node(evidence: &Evidence, facts: &Facts, slow: NodeId, slow_ms: u64) -> Vec<Violation> {
     let asked = asked(evidence);
     let worked_ms = facts.worked_until / 1_000_000;
@@ -64,9 +62,8 @@ pub fn slow_node(evidence: &Evidence, facts: &Facts, slow: NodeId, slow_ms: u64)
     found
 }
 
-/// D23: from five seconds after an overload on, the clients that run all the time must get at least 95 % as many
-/// answers as before the overload, less three standard deviations. Without this allowance for chance, one sound run in
-/// fourteen would fail.
+/// D23: from five seconds after an overload, the steady clients must complete at least 95 % as many operations as before it, minus three
+/// standard deviations. Without this margin, one correct run in fourteen would fail.
 pub fn goodput(evidence: &Evidence, overload_ms: Range<u64>) -> Vec<Violation> {
     let asked = asked(evidence);
     let answered = |within: Range<u64>| {
@@ -112,7 +109,7 @@ pub fn tombstones_stayed(facts: &Facts) -> Vec<Violation> {
 
 /// The part of a run before the overload, with which the part after the overload is compared.
 pub const BEFORE_MS: Range<u64> = 1_000..6_000;
-/// The time from the end of an overload until clients must get as many answers as before.
+/// The time after an overload within which throughput must recover.
 pub const RECOVERY_MS: u64 = 5_000;
 /// The number of clients that send requests during the whole run.
 pub const STEADY_CLIENTS: usize = 4;

@@ -1,5 +1,4 @@
-//! The faults of a scenario are written with these functions. Each fault that lasts says when it begins and when it
-//! ends.
+//! A builder for the faults of a scenario. A fault with a duration is added with its start and its end.
 
 use crate::workload::admin::Order;
 use crate::workload::nemesis::{Fault, Timed};
@@ -7,7 +6,7 @@ use crate::workload::options::Knobs;
 use crate::world::rng::Rng;
 use std::ops::Range;
 
-/// The faults of one run of a scenario, while they are being written.
+/// The faults of one run of a scenario, while they are being built.
 pub struct Script {
     /// Random numbers from the run's seed.
     pub rng: Rng,
@@ -84,7 +83,7 @@ impl Script {
         self.cut(span, apart);
     }
 
-    /// Cuts the hosts into two halves that cannot reach each other. Only one host, the bridge, reaches both.
+    /// Partitions the hosts into two halves that cannot reach each other. Only one host, the bridge, reaches both.
     pub fn bridge(&mut self, span: Range<u64>) {
         let bridge = self.host();
         let half: Vec<bool> = (0..self.hosts).map(|_| self.rng.chance(500)).collect();

@@ -1,5 +1,5 @@
-//! Scenarios that measure how many requests are answered and how fast: under load, with a slow disk, and when many
-//! keys are deleted ([`crate::scenarios::expectations`]).
+//! Scenarios that measure throughput and latency: under load, with a slow disk, and when many keys are deleted
+//! ([`crate::scenarios::expectations`]).
 
 use super::{BEGIN_MS, Scenario, scenario, undemanding};
 use crate::scenarios::expectations;
@@ -14,7 +14,7 @@ pub(super) const D8: Scenario = Scenario {
         (knobs.net.straggler_permille, knobs.disk.sync_us) = (0, 500);
         (knobs.request_ms, knobs.attempt_ms) = (1000, 300);
         (knobs.length_ms, knobs.think_ms, knobs.keys) = (40_000, 25, 4);
-        // Uses one shard and eight clients, because a node needs a few answers a second from a peer to judge its speed.
+        // Use one shard and eight clients, because a node needs a few replies a second from a peer to judge its speed.
         (knobs.shards, knobs.clients) = (1, 8);
     },
     shape: |_, clients| clients.iter_mut().flatten().for_each(undemanding),
@@ -38,7 +38,7 @@ pub(super) const D23: Scenario = Scenario {
             steps.truncate(60);
             steps.iter_mut().for_each(|step| step.at_ms = OVERLOAD_MS.start);
         }
-        // The other clients take the same steps before and after the overload, so that the answers can be compared.
+        // The other clients take the same steps before and after the overload, so that the throughput can be compared.
         for steps in clients.iter_mut().take(expectations::STEADY_CLIENTS) {
             let before = steps.iter().filter(|step| expectations::BEFORE_MS.contains(&step.at_ms));
             let later = OVERLOAD_MS.end + expectations::RECOVERY_MS - expectations::BEFORE_MS.start;
@@ -63,7 +63,7 @@ pub(super) const BULK: Scenario = Scenario {
     also: |_, facts| expectations::tombstones_gone(facts, 30_000),
     must: &["reclaimed"],
     ..scenario("bulk", "hundreds of keys are deleted while all nodes are up", |s| {
-        // The scenario needs a fault, so one clock is a little off, which harms nothing.
+        // The scenario needs a fault, so one clock is slightly off, which is harmless.
         s.at(BEGIN_MS, Fault::ClockJump { host: 0, by_ms: 100 });
     })
 };
@@ -87,8 +87,7 @@ fn bulk(knobs: &mut Knobs) {
     (knobs.conditions, knobs.buffered, knobs.begin_unproven) = (false, false, false);
 }
 
-/// Returns the steps of the clients: each writes its share of the keys and deletes them, without asking the host that
-/// is away.
+/// Returns the clients' steps: each writes its share of the keys and deletes them, avoiding the host that is away.
 fn bulk_deletes(knobs: &Knobs, away: Option<usize>) -> Vec<Vec<Step>> {
     let keys = 3 * knobs.keys;
     let hosts: Vec<usize> = (0..knobs.hosts).filter(|host| Some(*host) != away).collect();

@@ -147,7 +147,7 @@ pub(super) const KILL: Scenario = Scenario {
     rare: Some((TORN, 1)),
     ..scenario("redis-kill", "one process is killed in the middle of Redis transactions", |s| {
         let (host, at) = (s.host(), within_burst(s));
-        // If no peer got a commit that its executor has stored, nothing could keep the transaction whole.
+        // If no peer got a commit that its executor has stored, nothing could keep the transaction atomic.
         let to = s.host();
         s.at(at, Fault::LoseUnsent { from: host, to });
         s.at(at, Fault::Crash { host });
@@ -167,7 +167,7 @@ pub(super) const POWER: Scenario = Scenario {
 pub(super) const SPLIT: Scenario = Scenario {
     set: |knobs, rng| {
         one_burst(knobs, rng);
-        // With W=1 the lone node goes on acknowledging writes.
+        // With W=1, the isolated node keeps acknowledging writes.
         (knobs.r, knobs.w) = rng.pick(&[(0, 0), (1, 1)]);
         knobs.length_ms = BURST_MS + 1_600;
         (redis(knobs).until_ms, redis(knobs).burst) = (BURST_MS + 1_600, 8);
@@ -211,7 +211,7 @@ pub(super) const FAULTS: Scenario = Scenario {
     })
 };
 
-/// Sets a cluster in which R + W > N and no message is a straggler, with Redis clients alone.
+/// Configures a cluster with R + W > N, no straggling messages, and only Redis clients.
 fn healthy(knobs: &mut Knobs, rng: &mut Rng, length_ms: u64, requests: usize) {
     knobs.hosts = rng.pick(&[3, 3, 4, 5]);
     knobs.zones = rng.pick(&[1, 3]);
@@ -227,7 +227,7 @@ fn healthy(knobs: &mut Knobs, rng: &mut Rng, length_ms: u64, requests: usize) {
     knobs.redis = Some(RedisKnobs::draw(rng, BEGIN_MS, length_ms, requests));
 }
 
-/// Holds some messages back in most runs, for several round trips but too briefly for any timeout.
+/// Delays some messages in most runs, for several round trips but too briefly for any timeout.
 fn hiccups(s: &mut Script) {
     if s.rng.chance(600) {
         let (permille, up_to_ms) = (s.rng.pick(&[20, 100]), s.rng.pick(&[HICCUP_MS / 4, HICCUP_MS]));
@@ -235,7 +235,7 @@ fn hiccups(s: &mut Script) {
     }
 }
 
-/// Sets clients that send one dense burst of writes whose loss or repetition shows.
+/// Configures clients that send one dense burst of writes whose loss or duplication can be detected.
 fn one_burst(knobs: &mut Knobs, rng: &mut Rng) {
     healthy(knobs, rng, BURST_MS + 400, 0);
     (knobs.n, knobs.r, knobs.w) = (3, 0, 0);
@@ -265,9 +265,9 @@ fn redis(knobs: &mut Knobs) -> &mut RedisKnobs {
     knobs.redis.as_mut().expect("the scenario has Redis clients")
 }
 
-/// The longest that a message is held back in a healthy run.
+/// The longest delay of a message in a healthy run.
 const HICCUP_MS: u64 = 30;
 /// When the clients begin, after a node was killed: its peers have noticed by then.
 const RETURN_LOAD_MS: u64 = BEGIN_MS + 400;
-/// When the burst begins in which a fault strikes.
+/// The start of the burst during which a fault is injected.
 const BURST_MS: u64 = 1_500;

@@ -1,4 +1,4 @@
-//! Scenarios in which the ring changes while it serves (docs/membership.md).
+//! Scenarios in which the ring changes under load (docs/membership.md).
 
 use super::{BEGIN_MS, Scenario, scenario, undemanding};
 use crate::workload::admin::Order;
@@ -11,7 +11,7 @@ pub(super) const D14: Scenario = Scenario {
     set: |knobs, rng| ring(knobs, rng, 2),
     shape: |_, clients| clients.iter_mut().flatten().for_each(demanding),
     must: &["ring committed", "home came", "home left", "left wiped"],
-    ..scenario("D14", "members come and go while the network is cut and nodes crash", |s| {
+    ..scenario("D14", "members come and go while the network is partitioned and nodes crash", |s| {
         let admin = s.rng.index(3);
         s.change(BEGIN_MS, admin, &[Order::Join { node: 5, weight: 1 }, Order::Join { node: 6, weight: 1 }]);
         s.change(2_500, admin, &[Order::Leave { node: 3 }, Order::Leave { node: 4 }]);
@@ -59,7 +59,7 @@ pub(super) const D16: Scenario = Scenario {
     must: &["ring committed", "ring forced"],
     ..scenario(
         "D16",
-        "two administrators on two sides of a cut, of whom the one with the minority uses force",
+        "two administrators on two sides of a network partition; the minority side uses force",
         |s| {
             s.cut_off(BEGIN_MS..7_000, &[0, 1, 5], false);
             s.change(BEGIN_MS + 100, 3, &[Order::Weight { node: 4, weight: 2 }]);
@@ -81,7 +81,7 @@ pub(super) const D17: Scenario = Scenario {
     must: &["ring committed", "thawed"],
     ..scenario(
         "D17",
-        "a member stands still while it is replaced and the ring changes once more, and goes on",
+        "a member is frozen while it is replaced and the ring changes once more, then resumes",
         |s| {
             let frozen = s.rng.index(5);
             let admin = (frozen + 1) % 5;
@@ -162,7 +162,7 @@ pub(super) const RIAK_2C22: Scenario = Scenario {
     must: &["hint stored", "home came", "hint store destroyed"],
     ..scenario(
         "riak-2C22",
-        "a fallback with hints starts anew while the home that they are for is replaced",
+        "a fallback with hints restarts while the home that they are for is replaced",
         |s| {
             let (home, fallback) = s.pair();
             let (home, fallback) = (home % 5, fallback % 5);
@@ -225,8 +225,7 @@ pub(super) const SINGLE: Scenario = Scenario {
     })
 };
 
-/// While a node was cut off, it took writes that no other node has. So the new home must wait until it can pull them
-/// from that node.
+/// While a node was cut off, it accepted writes that no other node has. The new home must wait until it can pull them from that node.
 pub(super) const LONE_COPY: Scenario = Scenario {
     set: |knobs, rng| {
         (knobs.hosts, knobs.w, knobs.length_ms, knobs.buffered) = (3, 1, 8_000, false);
@@ -247,9 +246,8 @@ pub(super) const LONE_COPY: Scenario = Scenario {
     )
 };
 
-/// A former home deletes its data only when the lease of the sessions that pulled from it has ended. Until then the
-/// new home cannot reach the homes that stay. Clients stop before the disk that is lost could have the only copy of a
-/// write.
+/// A former home deletes its data only when the lease of the sessions that pulled from it has ended. Until then the new home cannot reach
+/// the remaining homes. Clients stop before the disk that will be lost can have the only copy of a write.
 pub(super) const LONE_LEFT: Scenario = Scenario {
     set: |knobs, rng| {
         (knobs.hosts, knobs.w, knobs.r, knobs.length_ms) = (3, 1, 1, 20_000);
@@ -265,7 +263,7 @@ pub(super) const LONE_LEFT: Scenario = Scenario {
     must: &["ring committed", "home came", "left wiped", "wiped", "refilled"],
     ..scenario(
         "lone-left",
-        "the node that took over the only copy of some writes loses its disk before it has told of them",
+        "the node that took over the only copy of some writes loses its disk before replicating them",
         |s| {
             let goes = s.rng.index(3);
             let (apart_ms, lost_ms) = (s.rng.between(2_400, 2_700), s.rng.between(18_500, 19_500));
@@ -301,7 +299,7 @@ pub(super) const LATE_WRITER: Scenario = Scenario {
     must: &["ring committed", "home came", "write fenced", "wiped", "refilled"],
     ..scenario(
         "late-writer",
-        "a node that hears late of a change writes by the ring before, and loses its disk",
+        "a node that hears late of a change writes with the old ring, and loses its disk",
         |s| {
             let late = s.rng.index(3);
             let (goes, admin) = ((late + 1) % 3, (late + 2) % 3);
@@ -337,7 +335,7 @@ fn demanding(step: &mut Step) {
     }
 }
 
-/// Makes one copy enough for each write, and lets every second read ask all homes.
+/// Makes one copy enough for each write, and makes every second read query all homes.
 fn one_writes_all_read(step: &mut Step) {
     undemanding(step);
     match &mut step.action {

@@ -29,16 +29,16 @@ impl Past {
 pub(in crate::model) struct Write {
     pub(in crate::model) key: usize,
     pub(in crate::model) delete: bool,
-    /// What the write adds to a number; 0 if it is no addition.
+    /// What the write adds to a counter, or 0 if it is not an addition.
     pub(in crate::model) adds: i64,
-    /// How long the value lives, in ticks; 0 for ever.
+    /// The TTL in ticks, or 0 for none.
     pub(in crate::model) lives: u64,
     /// Every write that its client had seen, and the pasts of those.
     pub(in crate::model) past: Past,
     pub(in crate::model) context: Rc<Context>,
-    /// The dots of the write: one for each attempt that a coordinator took.
+    /// The dots of the write: one for each attempt that a coordinator accepted.
     pub(in crate::model) dots: Vec<Dot>,
-    /// The nodes that coordinated an attempt, as bits; `holders` has the nodes that ever had the write on disk.
+    /// A bitmask of the nodes that coordinated an attempt. `holders` has the nodes that ever had the write on disk.
     pub(in crate::model) coordinators: u8,
     pub(in crate::model) holders: u8,
     pub(in crate::model) acked: bool,
@@ -51,8 +51,8 @@ pub(in crate::model) struct Store {
     pub(in crate::model) n: u64,
     pub(in crate::model) records: [Rc<Record>; KEYS],
     pub(in crate::model) seen: Rc<Seen>,
-    /// The homes, as bits, from which this store must still pull everything, because it has lost its data. Until then
-    /// no other home can pull from this store, and its frontier counts for nothing.
+    /// A bitmask of the homes from which this store must still pull everything, because it has lost its data. Until then no other home can
+    /// pull from this store, and its frontier is ignored.
     pub(in crate::model) awaits: u8,
     /// The generation of the data, which grows with each loss.
     pub(in crate::model) life: u64,
@@ -111,7 +111,7 @@ pub(in crate::model) enum Message {
     Record { to: usize, key: usize, record: Rc<Record>, stamp: Frontier },
     /// The request of a pull session: `from` asks `to` for everything that is not in `seen`.
     Pull { to: usize, from: usize, life: Incarnation, seen: Rc<Seen>, closed: Rc<Closed> },
-    /// The answer to a pull session; valid only if the asking node still has the incarnation `life`.
+    /// The reply in a pull session. It is valid only if the requesting node still has the incarnation `life`.
     Pulled { to: usize, from: usize, life: Incarnation, session: Rc<Session> },
     /// The writes that a home has durably seen without a gap.
     Report { to: usize, from: usize, life: u64, base: Frontier },
@@ -124,7 +124,7 @@ pub(in crate::model) struct Session {
     pub(in crate::model) seen: Rc<Seen>,
     pub(in crate::model) frontier: Frontier,
     pub(in crate::model) closed: Rc<Closed>,
-    /// The keys with writes that the asking node has not seen.
+    /// The keys with writes that the requesting node has not seen.
     pub(in crate::model) news: Vec<usize>,
     pub(in crate::model) records: [Rc<Record>; KEYS],
 }
@@ -135,6 +135,6 @@ pub(in crate::model) struct Held {
     pub(in crate::model) key: usize,
     pub(in crate::model) context: Rc<Context>,
     pub(in crate::model) past: Past,
-    /// Whether the context comes from the answer to a put.
+    /// Whether the context comes from the response to a put.
     pub(in crate::model) of_put: bool,
 }

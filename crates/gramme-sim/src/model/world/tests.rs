@@ -18,7 +18,7 @@ fn a_partition_left_and_taken_back_within_one_process_life() {
     world.merge(1, 0, &record, &Frontier::none());
     let before = world.nodes[0].live.incarnation;
     world.quarantine(0, None);
-    assert_ne!(world.nodes[0].live.incarnation, before, "a replica made again is a new life");
+    assert_ne!(world.nodes[0].live.incarnation, before, "a recreated replica has a new incarnation");
     world.write(0, &blind(0), false);
     assert_ne!(world.writes[0].dots, world.writes[1].dots);
     world.merge(0, 0, &record, &Frontier::none());
@@ -62,13 +62,13 @@ fn a_session_of_which_something_was_refused_joins_nothing() {
 
 #[test]
 fn an_answer_to_an_earlier_life_is_not_taken() {
-    // The answer's seen clock would cover dots that the new, empty store has not merged.
+    // The reply's seen clock would cover dots that the new, empty store has not merged.
     let mut world = World::new(1, None);
     world.write(1, &blind(0), false);
     world.pull(0, 1);
-    let question = world.wire.pop().expect("a question");
+    let question = world.wire.pop().expect("a request");
     world.deliver(question);
-    let answer = world.wire.pop().expect("an answer");
+    let answer = world.wire.pop().expect("a reply");
     world.quarantine(0, None);
     world.deliver(answer);
     assert_eq!(world.nodes[0].live.seen, Rc::default());
@@ -99,5 +99,5 @@ fn what_is_in_memory_only_is_gone_after_a_restart() {
     world.sync(0);
     world.restart(0);
     assert_eq!(shown(&world, 0), [1]);
-    assert_eq!(world.nodes[0].live.n, 0, "a new life counts from the start");
+    assert_eq!(world.nodes[0].live.n, 0, "a new incarnation counts from 0");
 }
