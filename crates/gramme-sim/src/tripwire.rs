@@ -1,10 +1,9 @@
-//! The trip-wire finds simulated code that reaches outside the simulation. This binary defines the C functions through
-//! which code asks for a clock, randomness, a thread, a file or a socket. If a thread calls one while it runs
-//! simulated code, the run fails and names the caller. At all other times the functions pass the call on to the
-//! system.
+//! The tripwire detects simulated code that reaches outside the simulation. This binary overrides the C functions for clocks, randomness,
+//! threads, files and sockets. If a thread calls one while it runs simulated code, the run fails and names the caller. At all other times
+//! the functions forward the call to the system.
 //!
-//! Only this file may have unsafe code, because there is no other way to replace a symbol of the C library. Each
-//! function has the signature that POSIX gives it, and passes its arguments on unchanged.
+//! Only this file may have unsafe code, because there is no other way to replace a symbol of the C library. Each function has its POSIX
+//! signature, and forwards its arguments unchanged.
 #![allow(unsafe_code)]
 
 use gramme_sim::world::armed;
@@ -14,8 +13,8 @@ use std::ffi::{c_char, c_int, c_long, c_uint, c_void};
 /// Does nothing; calling it keeps this module, and so its symbols, in the binary.
 pub(crate) fn lay() {}
 
-/// Reports the caller if the thread runs simulated code. The wire is off during the report, which may open files and
-/// read clocks.
+/// Reports the caller if the thread is running simulated code. The tripwire is disarmed during the report, which may open files and read
+/// clocks.
 fn touched(call: &str) {
     if armed::disarm() {
         armed::report(format!("{call}\n{}", nearest_frames(&Backtrace::force_capture().to_string())));

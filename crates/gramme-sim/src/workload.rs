@@ -1,8 +1,8 @@
-//! The steps of the clients: lists that are made before the run.
+//! Generates the clients' steps before a run.
 //!
-//! There are few keys, and clients use them often, so that writes meet. About half of the writes build on what the
-//! client has read before, as those of applications do; the others do not. There are three buckets: `carts` keeps
-//! siblings, in `default` the last write wins, and `own` has settings that change during the run.
+//! There are few keys, and clients use them often, so that writes conflict. About half of the writes build on what the client has read
+//! before, as in applications; the others do not. There are three buckets: `carts` keeps siblings, `default` is last-write-wins, and `own`
+//! has settings that change during the run.
 
 pub mod admin;
 pub mod client;
@@ -24,7 +24,7 @@ pub struct Step {
     /// The earliest time at which the step begins, in simulated milliseconds. The step also waits until the previous
     /// one has ended. So if a step is removed from the list, the others keep their times.
     pub at_ms: u64,
-    /// The host that the client asks first. If the request fails there, the client asks the next host.
+    /// The host that the client tries first. If the request fails there, it tries the next host.
     pub host: usize,
     /// The key, as an index into [`keys`].
     pub key: usize,
@@ -35,12 +35,12 @@ pub struct Step {
 pub enum Action {
     /// Reads the key, and keeps the context.
     Get {
-        /// R: how many nodes must answer; 0 uses the setting of the run.
+        /// R: how many nodes must reply; 0 uses the run's setting.
         r: u8,
         /// How many of these nodes must be homes.
         pr: u8,
     },
-    /// Reads the key with the token of the client's last answer, so that the read shows that state or a newer one.
+    /// Reads the key with the token of the client's last response, so that the read returns that state or a newer one.
     SessionGet,
     /// Writes a value.
     Put {
@@ -50,7 +50,7 @@ pub enum Action {
         w: u8,
         /// How many of these nodes must be homes.
         pw: u8,
-        /// How long the value lives, in milliseconds; 0 means for ever.
+        /// The TTL in milliseconds, or 0 for none.
         ttl_ms: u64,
         /// The condition of the write.
         #[serde(default)]
@@ -65,7 +65,7 @@ pub enum Action {
     },
     /// Lists the keys of the key's partition, page by page.
     List {
-        /// The most keys of one page.
+        /// The maximum number of keys per page.
         keys_max: u32,
         /// Whether the client asks for values as well.
         values: bool,
@@ -142,8 +142,8 @@ fn step(rng: &mut Rng, knobs: &Knobs, at_ms: u64) -> Step {
     let strict = rng.chance(300);
     let level = |rng: &mut Rng, least: u64| if strict { rng.between(least.min(n), n) as u8 } else { 0 };
     let w_least = if knobs.loses() { 2 } else { 1 };
-    // A random number from 0 to 19 chooses the kind of step. Below `gets` it is a read, otherwise below `sessions` a
-    // session read, below `puts` a put, below `deletes` a delete, and else a list.
+    // A random number from 0 to 19 chooses the kind of step. These are the exclusive upper bounds for a read, a session read, a put and a
+    // delete. The rest are listings.
     let [gets, sessions, puts, deletes] = match knobs.mix {
         Mix::Ordinary => [5, 7, 16, 18],
         Mix::Churn => [4, 6, 13, 19],

@@ -1,9 +1,9 @@
-//! Measures how many nodes are out of balance while the load rises and falls. It repeats Figure 6 of the paper (6.2): for
-//! each half hour of a day, the load, and the part of the nodes whose load is more than 15 % off the mean.
+//! Reproduces Figure 6 of the Dynamo paper (6.2): for each half hour of a day, the load, and the fraction of nodes whose load is more than
+//! 15 % off the mean.
 //!
-//! The paper says what happened: a tenth of the nodes were out of balance at high load, and a fifth at low load, because
-//! with more requests more of the popular keys are asked for. It gives neither the number of nodes nor the requests. Here
-//! the ring is a real layout, popular keys follow a Zipf distribution, and each request costs 1 at each home of its key.
+//! In the paper, a tenth of the nodes were out of balance at high load, and a fifth at low load, because more requests touch more of the
+//! popular keys. It gives neither the number of nodes nor the requests. Here the ring is a real layout, key popularity follows a Zipf
+//! distribution, and each request costs 1 at each home of its key.
 
 use crate::studies::placement;
 use crate::world::rng::Rng;
@@ -14,13 +14,13 @@ use std::fmt::Write as _;
 
 /// Half hours of a day.
 pub const WINDOWS: usize = 48;
-/// A node whose load differs from the mean by more than this part of it is out of balance, as in the paper.
+/// A node whose load differs from the mean by more than this fraction is out of balance, as in the paper.
 pub const THRESHOLD: f64 = 0.15;
 
 const NODES: usize = 30;
 const PARTITIONS: usize = 256;
 const KEYS: usize = 100_000;
-/// How much more the popular keys are asked for: the exponent of the distribution.
+/// The exponent of the Zipf distribution.
 const SKEW: f64 = 0.84;
 const REQUESTS_AT_NOON: f64 = 20_000.0;
 const REQUESTS_AT_NIGHT: f64 = 1_200.0;
@@ -29,11 +29,11 @@ const REQUESTS_AT_NIGHT: f64 = 1_200.0;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Window {
     pub requests: usize,
-    /// The part of the nodes that are out of balance: the mean of all runs.
+    /// The fraction of nodes that are out of balance, averaged over all runs.
     pub out_of_balance: f64,
 }
 
-/// Measures the whole day. Each run draws other nodes and other requests.
+/// Measures the whole day. Each run has different random nodes and requests.
 pub fn day(seed: u64, runs: usize) -> Vec<Window> {
     let mut weights = Vec::with_capacity(KEYS);
     let mut sum = 0.0;

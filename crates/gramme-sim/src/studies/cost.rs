@@ -1,5 +1,5 @@
-//! Lets a healthy cluster of three nodes serve the same request again and again, so that a profiler can count the
-//! instructions of one request on all nodes together. `scripts/instructions.py` does that; it needs valgrind.
+//! Makes a healthy cluster of three nodes serve the same request repeatedly, so that a profiler can count the instructions of one request
+//! across all nodes. `scripts/instructions.py` does that, with valgrind.
 
 use crate::harness::cluster::{Called, Cluster};
 use crate::workload::options::{HOUR_MS, Healer, Knobs};
@@ -19,14 +19,14 @@ use std::hint::black_box;
 use std::process::ExitCode;
 use std::rc::Rc;
 
-/// One kind of request, again and again, for a profiler.
+/// Serve one kind of request repeatedly, for a profiler.
 ///
 /// Example: valgrind --tool=callgrind target/release/gramme-sim cost put --count 1000
 #[derive(Args, Clone, Copy, Debug)]
 pub struct CostArguments {
     /// What to do.
     kind: Kind,
-    /// How often.
+    /// How many times.
     #[arg(long, default_value_t = 1000)]
     count: u64,
 }
@@ -129,9 +129,9 @@ fn value() -> Bytes {
     Bytes::from_static(&[b'v'; 100])
 }
 
-/// Like the buckets of Redis clients, it keeps the last write.
+/// A last-write-wins bucket, like those of Redis clients.
 const BUCKET: &str = "redis";
 const KEYS: u64 = 16;
-/// So many writes fill the lists of remembered requests first.
+/// The number of warm-up writes, which fill the lists of remembered request ids.
 const WARM: u64 = 40 * KEYS;
 const SETTLED_NS: u64 = 10_000_000_000;

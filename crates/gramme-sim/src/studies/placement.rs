@@ -1,15 +1,13 @@
-//! Measures how evenly requests fall on nodes. It repeats Figure 8 of the paper (6.2), with the paper's three
-//! strategies over many runs. Beside them it shows Gramme's own placement, for a new cluster and for one that grew
-//! member by member.
+//! Reproduces Figure 8 of the Dynamo paper (6.2): how evenly its three strategies spread requests over nodes, averaged over many runs. It
+//! also shows Gramme's own placement, for a new cluster and for one that grew member by member.
 //!
-//! The load model is the one that reproduces the paper's figure: clients ask for every position of the ring equally
-//! often, and each request costs 1 at each of the N homes. Efficiency is the mean load of a node divided by the load
-//! of the busiest. It follows from the lengths of the arcs, so no requests are drawn. The paper gives neither this
-//! model, nor the number of partitions of strategy 2, nor the order of tokens in strategy 3. The values 1,024 and
-//! random order fit its figure best.
+//! The load model is the one that matches the paper's figure: every position of the ring is requested equally often, and each request costs
+//! 1 at each of the N homes. Efficiency is the mean load of a node divided by the load of the busiest. It follows from the lengths of the
+//! arcs, so no requests are simulated. The paper gives neither this model, nor the number of partitions of strategy 2, nor the order of
+//! tokens in strategy 3. 1,024 partitions and a random order fit its figure best.
 //!
-//! This module implements strategies 1 to 3 itself, because Gramme has no tokens. For Gramme's own columns it calls
-//! `Layout::first` and `plan`, as a cluster does.
+//! This module implements strategies 1 to 3 itself, because Gramme has no tokens. For Gramme's own columns it calls `Layout::first` and
+//! `plan`, as a cluster does.
 
 use crate::world::rng::Rng;
 use gramme_core::layout::plan::plan;
@@ -25,8 +23,8 @@ pub const NODES: usize = 30;
 pub const COPIES: usize = 3;
 /// How much metadata each node keeps, in the figure's "abstract units": tokens of all nodes, or partitions.
 pub const METADATA: [usize; 10] = [60, 120, 240, 480, 960, 1920, 3840, 7680, 15_360, 30_720];
-/// The efficiencies that the figure shows for strategies 1, 2 and 3, in hundredths. Other marks hide four marks of
-/// strategy 1; for these the values of the marks on top are used.
+/// The efficiencies that the figure shows for strategies 1, 2 and 3, in hundredths. Four points of strategy 1 are hidden behind other
+/// points, whose values are used instead.
 pub const FIGURE: [[u32; METADATA.len()]; 3] = [
     [52, 61, 69, 76, 82, 87, 91, 93, 95, 96],
     [53, 61, 70, 76, 82, 85, 88, 87, 85, 84],
@@ -37,11 +35,10 @@ pub const TOLERANCE: f64 = 0.03;
 
 const STRATEGY_2_PARTITIONS: usize = 1024;
 const GROWN_FROM: usize = 10;
-/// The number of runs for Gramme's own placement. The results hardly differ, because chance draws only the ids of the
-/// nodes.
+/// The number of runs for Gramme's own placement. The results hardly differ, because only the node ids are random.
 const OURS: usize = 3;
 
-/// The mean and the scatter of many runs.
+/// The mean and standard deviation of many runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
     pub mean: f64,
@@ -56,7 +53,7 @@ pub struct Point {
     pub metadata: usize,
     /// The efficiencies of strategies 1 to 3.
     pub strategies: [Spread; 3],
-    /// Gramme's number of partitions: the next power of two, if Gramme allows as many.
+    /// Gramme's number of partitions: the next power of two, if Gramme allows that many.
     pub partitions: Option<usize>,
     /// The efficiency of Gramme's first layout with 30 nodes.
     pub first: Option<Spread>,
@@ -172,7 +169,7 @@ fn member(rng: &mut Rng, at: usize) -> Member {
 
 pub(crate) fn first(rng: &mut Rng, nodes: usize, partitions: usize) -> Layout {
     let members = (0..nodes).map(|at| member(rng, at)).collect();
-    Layout::first(members, COPIES, partitions).expect("so many nodes keep so many copies")
+    Layout::first(members, COPIES, partitions).expect("there are enough nodes for the copies")
 }
 
 fn grown(rng: &mut Rng, partitions: usize) -> Layout {

@@ -1,10 +1,10 @@
-//! The administrators, who change the ring: which changes they want, at which node they ask for them, and how long
-//! they keep trying. Their orders are part of a plan's faults, so that a plan is kept and shrunk together with them.
+//! Simulated administrators, who change the ring: which changes they make, at which node, and how long they keep trying. Their commands are
+//! part of a plan's faults, so that they are saved and shrunk with the plan.
 //!
-//! An administrator first stages one or more changes, and then commits everything that is staged. Two administrators
-//! may give orders at the same time, at two nodes, also on both sides of a cut.
+//! An administrator stages one or more changes, and then commits everything that is staged. Two administrators may send commands at the
+//! same time to two nodes, even on both sides of a network partition.
 //!
-//! The administrators do not know whether an order makes sense. Nodes must decline what cannot be done.
+//! The administrators do not check whether a command makes sense. Nodes must decline what cannot be done.
 
 use crate::harness::cluster::{Called, Cluster};
 use crate::workload::nemesis::{BEGIN_MS, Fault, Timed};
@@ -15,16 +15,16 @@ use crate::world::timer::Sleep;
 use gramme_node::request::{Call, Request, Response, Wanted};
 use serde::{Deserialize, Serialize};
 
-/// An order of an administrator at one node. It names machines by their numbers.
+/// An admin command. Machines are identified by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Stages that a machine joins.
+    /// Stages the join of a machine.
     Join { node: usize, weight: u32 },
-    /// Stages that a member hands its data over and leaves.
+    /// Stages the departure of a member, which hands over its data.
     Leave { node: usize },
-    /// Stages that a member is declared lost.
+    /// Stages declaring a member lost.
     Lost { node: usize },
-    /// Stages that a machine replaces a member. The request also declares the member lost if it is down.
+    /// Stages replacing a member with a machine. This also declares the member lost if it is down.
     Replace {
         /// The member that leaves.
         old: usize,
@@ -39,17 +39,16 @@ pub enum Order {
     Zone { node: usize, zone: usize },
     /// Removes all staged changes.
     Unstage,
-    /// Asks for the plan and commits it.
+    /// Fetches the plan and commits it.
     Commit,
-    /// Asks for the plan and commits it even if only a minority of the members can be reached.
+    /// Fetches the plan and commits it, even if only a minority of the members is reachable.
     Force,
-    /// Aborts the change that is under way.
+    /// Aborts the change in progress.
     Abort,
 }
 
 impl Order {
-    /// Returns the request that carries out the order; `None` for a commit, because that needs the hash of the current
-    /// plan.
+    /// Returns the request for this command, or `None` for a commit, which needs the hash of the current plan.
     fn request(self) -> Option<Request> {
         let wanted = match self {
             Order::Join { node, weight } => {
@@ -67,7 +66,7 @@ impl Order {
         Some(Request::Stage(wanted))
     }
 
-    /// Returns the name under which the log counts the order once a node has carried it out.
+    /// Returns the event that the log counts once a node has executed the command.
     fn counted(self) -> &'static str {
         match self {
             Order::Commit => "ring committed",
@@ -79,8 +78,8 @@ impl Order {
     }
 }
 
-/// Sends an order to a host, and repeats it for a while if the node declines. If no node answers there, the next
-/// attempt goes to the next host.
+/// Sends a command to a host, and retries for a while if the node declines. If the host does not respond, the next attempt goes to the next
+/// host.
 pub async fn carry_out(cluster: Cluster, first: usize, order: Order) {
     let world = cluster.world().clone();
     let until = world.now() + INSIST_MS * 1_000_000;
@@ -106,7 +105,7 @@ pub async fn carry_out(cluster: Cluster, first: usize, order: Order) {
     }
 }
 
-/// How a node answered an order.
+/// The result of one attempt at a command.
 #[derive(Debug)]
 enum Given {
     Done,
@@ -140,7 +139,7 @@ async fn ask(cluster: &Cluster, host: usize, request: Request) -> Option<Respons
     }
 }
 
-/// Draws the orders of the administrators, and the host that is destroyed, for a run in which the ring changes.
+/// Generates the admin commands, and picks the host that is destroyed, for a run in which the ring changes.
 pub fn draw(seed: u64, knobs: &Knobs) -> Vec<Timed> {
     if knobs.spares == 0 {
         return Vec::new();
@@ -176,7 +175,7 @@ impl Drawing<'_> {
                 let host = self.machine();
                 self.order(at, host, Order::Unstage);
             }
-            // Two administrators give orders at the same time.
+            // Two administrators send commands at the same time.
             3..=5 => {
                 for _ in 0..2 {
                     let host = self.machine();
@@ -241,6 +240,6 @@ impl Drawing<'_> {
 
 /// The name under which the log counts every committed or aborted change of the ring.
 pub const CHANGED: &str = "ring changed";
-/// How long an administrator repeats an order, in milliseconds.
+/// How long an administrator retries a command, in milliseconds.
 const INSIST_MS: u64 = 6_000;
 const PAUSE_MS: u64 = 400;

@@ -1,6 +1,5 @@
-//! A simulated client. It sends the requests of its steps, one after the other, and keeps the contexts of the answers.
-//! If an attempt takes too long or fails, it tries one other node with the same request id. It writes everything into
-//! the history.
+//! A simulated client. It sends the requests of its steps one after the other, and keeps the contexts of the responses. If an attempt times
+//! out or fails, it tries one other node with the same request id. It records everything in the history.
 
 use crate::check::history::Waited;
 use crate::check::history::{Attempt, DoneSeen, Found, GetOp, History, ListOp, PutOp};
@@ -35,19 +34,18 @@ pub struct Client {
 #[derive(Clone, Default)]
 struct Held {
     context: Context,
-    /// The clock of everything that the client was really shown: the clock of its last read, plus the dots of its own
-    /// writes since then.
+    /// The clock of everything that the client has really seen: the clock of its last read, plus the dots of its own writes since then.
     shown: Clock,
-    /// The writes that were live in the last answer.
+    /// The writes that were live in the last response.
     live: Vec<RequestId>,
-    /// The key's tag, if the last answer was that of a read.
+    /// The key's tag, if the last response was to a read.
     tag: Option<u64>,
 }
 
 /// The options of a write; by default it is a delete.
 #[derive(Clone, Copy, Default)]
 struct How {
-    /// The time to live of the value, 0 for ever; `None` for a delete.
+    /// The TTL of the value (0 for none), or `None` for a delete.
     ttl_ms: Option<u64>,
     w: Option<Level>,
     pw: u8,
@@ -110,7 +108,7 @@ impl Client {
         if with == With::Nothing { None } else { self.held.get(&step.key).cloned() }
     }
 
-    /// Reads a key, and keeps the context of the answer.
+    /// Reads a key, and keeps the context of the response.
     pub async fn get(
         &mut self,
         host: usize,
@@ -195,14 +193,12 @@ impl Client {
             };
             self.cluster.world().log.borrow_mut().count(what);
         }
-        // If a retry finds its first attempt overwritten, the answer names no version to continue from, and the client
-        // must read again.
+        // If a retry finds its first attempt overwritten, the response names no version to continue from, and the client must read again.
         if done.as_ref().is_some_and(|done| done.dot.n == 0) {
             self.held.remove(&key);
         } else if let Some(done) = &done {
             let mut shown = held.unwrap_or_default().shown;
-            // Such a write may also have replaced siblings that its client had not seen. The answer's context says
-            // which.
+            // Such a write may also have replaced siblings that its client had not seen. The response's context says which.
             if self.history.borrow().puts[at].supersedes {
                 shown.join(&done.context.clock);
             }
@@ -237,8 +233,8 @@ impl Client {
         history.puts.len() - 1
     }
 
-    /// Sends a write to one node. If the attempt times out, loses its connection, or fails for a reason that may not
-    /// hold at another node, sends the write to one more node.
+    /// Sends a write to one node. If the attempt times out, loses its connection, or fails with a retryable error, sends the write to one
+    /// more node.
     async fn attempts(&self, host: usize, mut put: Put, at: usize) -> Option<Box<Done>> {
         for nth in 0..ATTEMPTS_MAX {
             let host = (host + nth) % self.knobs.machines();
@@ -345,7 +341,7 @@ impl Client {
         self.call_one(host, request).await.map(|(_, response)| response)
     }
 
-    /// Like `call`, and also returns the host that answered.
+    /// Like `call`, but also returns the host that responded.
     async fn call_one(&self, host: usize, request: Request) -> Option<(usize, Response)> {
         for nth in 0..ATTEMPTS_MAX {
             let host = (host + nth) % self.knobs.machines();
@@ -378,7 +374,7 @@ impl Client {
     }
 }
 
-/// Sends a request to one node, and waits as long as the clients of the run do.
+/// Sends a request to one node, and waits for the run's attempt timeout.
 pub(crate) async fn attempt(
     cluster: &Cluster,
     knobs: &Knobs,
@@ -408,7 +404,7 @@ pub(crate) async fn response_to(
     }
 }
 
-/// Returns the level of a run's options, in which 0 means that the bucket decides.
+/// Converts an R or W from the run's options, where 0 means the bucket's setting.
 pub(crate) fn level(count: u8) -> Option<Level> {
     Some(count).filter(|&count| count > 0).map(Level::Count)
 }

@@ -1,6 +1,6 @@
-//! Clients that add to one counter at any node, and change its time to live as the Redis door does for EXPIRE and PERSIST. Each
-//! addition is another power of 4, so that the sum shows how often it counts. In some runs half of the additions are named, and
-//! sent twice.
+//! Clients that add to one counter at any node, and change its TTL as the Redis door does for EXPIRE and PERSIST. Each addition is a
+//! different power of 4, so that the sum shows how often it was applied. In some runs, half of the additions are deduplicated by request
+//! id, and sent twice.
 
 use crate::check::history::{Addition, History};
 use crate::harness::cluster::Cluster;
@@ -26,7 +26,7 @@ pub struct CounterClient {
 
 /// The key of the counter.
 pub fn counter_key() -> Key {
-    Key::new(LWW, b"counter").expect("a sound key")
+    Key::new(LWW, b"counter").expect("a valid key")
 }
 
 impl CounterClient {
@@ -111,7 +111,7 @@ impl CounterClient {
     }
 }
 
-/// The most powers of 4 that a number has room for.
+/// How many powers of 4 fit in a counter.
 const ADDITIONS_MAX: usize = 31;
 /// The first client number in the request ids of these clients, above those of all others.
 const FIRST_CLIENT: u128 = 1 << 33;

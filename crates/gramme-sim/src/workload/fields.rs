@@ -1,6 +1,6 @@
-//! Clients that change the fields of one hash, which grows large. Every client uses fields of its own: it writes some, removes
-//! some that it has been shown, and adds to a number. Each addition to a number is another power of 4, so that the sum shows how
-//! often it counts. In some runs the hash is a collection of another kind, and in some the clients also delete it.
+//! Clients that change the fields of one hash, which grows large. Each client has its own fields: it writes some, removes some that it has
+//! read, and adds to a counter. Each addition is a different power of 4, so that the sum shows how often it was applied. In some runs the
+//! hash is another type of collection, and in some the clients also delete it.
 
 use crate::check::history::{FieldsOp, History};
 use crate::harness::cluster::Cluster;
@@ -28,22 +28,22 @@ pub struct FieldsClient {
     sums: u32,
 }
 
-/// What a change says of the state that its client has read.
+/// How a change depends on the state that its client has read.
 enum Over {
     Anything,
     Seen(Context),
-    /// The same, and it deletes the whole.
+    /// Like `Seen`, and the change deletes the whole hash.
     All(Context),
-    /// Its elements must still be the same.
+    /// The elements that it read must be unchanged.
     Same(Expected),
 }
 
 /// The hash that these clients change.
 pub fn hash() -> Key {
-    Key::new(LWW, b"hash").expect("a sound key")
+    Key::new(LWW, b"hash").expect("a valid key")
 }
 
-/// The field of a client that counts.
+/// The name of a client's counter field.
 pub fn sum_of(client: usize) -> Bytes {
     format!("sum {client}").into()
 }
@@ -132,7 +132,7 @@ impl FieldsClient {
         }
     }
 
-    /// Sends a change, and once more to another node if the first may not have made it. Nobody can repeat an addition.
+    /// Sends a change, and retries at another node unless it was acknowledged. Additions are never retried.
     async fn change(&mut self, host: usize, list: Vec<Edit>, over: Over) {
         self.writes += 1;
         let request = RequestId(((FIRST + self.number as u128) << 64) | u128::from(self.writes));
@@ -191,11 +191,11 @@ impl FieldsClient {
     }
 }
 
-/// A node never gives up a home sooner than this.
+/// A node never gives up on a home sooner than this.
 pub(crate) const SILENCE_NS: u64 = FALLBACK_AFTER_MS_MIN * 1_000_000;
-/// How many fields a client writes at once. A dozen of such writes make the collection large.
+/// How many fields a client writes at once. A dozen such writes make the collection large.
 const FIELDS: u32 = 8;
-/// The most powers of 4 that a number has room for.
+/// How many powers of 4 fit in a counter.
 const SUMS_MAX: u32 = 31;
-/// The first number in the requests of these clients, above those of all others.
+/// The first client number in the request ids of these clients, above those of the ordinary clients.
 const FIRST: u128 = 1 << 32;

@@ -1,4 +1,4 @@
-//! The requests after the clients have finished: reads of every key, every bucket's list, and the bucket settings.
+//! The final requests, after the clients have finished: a read of every key, a listing of every bucket, and the bucket settings.
 
 use crate::harness::cluster::{Called, Cluster};
 use crate::workload::OWN;
@@ -13,11 +13,11 @@ use gramme_wire::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Sends the last requests of a run. Simulated time passes meanwhile.
+/// Sends the final requests of a run. Simulated time passes meanwhile.
 pub struct Asker<'a> {
     pub cluster: &'a Cluster,
     pub layout: Arc<Layout>,
-    /// The members of that layout, which are asked.
+    /// The members of that layout, which get the requests.
     pub hosts: Vec<usize>,
     /// The options of the run.
     pub knobs: &'a Knobs,
@@ -40,9 +40,9 @@ impl Asker<'_> {
         unread
     }
 
-    /// Reads one key from all its homes. The answer of a home whose directory was emptied proves nothing, so a
-    /// fallback takes its place, or the read is refused; the home is repaired in both cases. Such a home is not asked
-    /// to coordinate, because it would not count its own answer.
+    /// Reads one key from all its homes. The reply of a home whose directory was wiped proves nothing, so a fallback takes its place or the
+    /// read is refused; the home is repaired in both cases. Such a home is not used as the coordinator, because it would not count its own
+    /// reply.
     fn read_one(&self, key: usize) -> Result<(), String> {
         let homes = self.layout.homes(ring::partition_of(&self.keys[key], self.knobs.partitions));
         let unprovable = homes.iter().any(|&home| host_of(home).is_some_and(|h| self.cluster.was_wiped(h)));
@@ -62,7 +62,7 @@ impl Asker<'_> {
                 }
                 other => last = format!("{other:?}"),
             }
-            // Gives the nodes time to mend damaged rows before the next attempt.
+            // Give the nodes time to repair damaged rows before the next attempt.
             self.pause();
         }
         Err(last)
@@ -83,7 +83,7 @@ impl Asker<'_> {
         BTreeMap::from([(OWN.to_string(), all)])
     }
 
-    /// Returns the whole list of each bucket; `None` if every node refused some page.
+    /// Returns the complete listing of each bucket, or `None` if every node refused some page.
     pub fn list_all(&self) -> BTreeMap<String, Option<Vec<Bytes>>> {
         let buckets: BTreeSet<String> = self.keys.iter().map(|key| key.bucket().to_string()).collect();
         buckets.into_iter().map(|bucket| (bucket.clone(), self.list_bucket(&bucket))).collect()
@@ -110,7 +110,7 @@ impl Asker<'_> {
                 });
                 let listed = match listed {
                     Some(listed) => listed,
-                    // The answer of a wiped home proves nothing, and with N=2 no other home can replace it.
+                    // The reply of a wiped home proves nothing, and with N=2 no other home can replace it.
                     None if self.knobs.n < 3 => return Some(keys),
                     None => return None,
                 };
@@ -124,8 +124,8 @@ impl Asker<'_> {
         Some(keys)
     }
 
-    /// Makes every shard reread all its rows. Returns a description of each shard whose kept hash trees were wrong, or
-    /// that did not finish.
+    /// Makes every shard scrub all its rows. Returns a description of each shard whose stored Merkle trees were wrong, or that did not
+    /// finish.
     pub fn verify_trees(&self) -> Vec<String> {
         let shards = || self.hosts.iter().flat_map(|&host| (0..self.knobs.shards).map(move |s| (host, s)));
         for (host, shard) in shards() {
@@ -146,7 +146,7 @@ impl Asker<'_> {
         wrong
     }
 
-    /// Returns the result of a shard's rereading if it has ended; otherwise waits for a while.
+    /// Returns the result of a shard's scrub if it has finished; otherwise waits for a while.
     fn verified(&self, host: usize, shard: usize) -> Option<Verify> {
         let verify = match self.ask_shard(host, shard, Request::Repair) {
             Some(Response::Repair(status)) => status.verify.filter(|verify| !verify.running),
@@ -176,7 +176,7 @@ impl Asker<'_> {
 }
 
 const ASK_MS: u64 = 1_000;
-/// The time between two checks whether a shard has finished rereading.
+/// The time between two checks of whether a shard has finished its scrub.
 const VERIFY_NS: u64 = 1_000_000_000;
 const VERIFY_LOOKS: usize = 30;
 /// The time between two attempts to read a key.
