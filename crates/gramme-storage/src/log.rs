@@ -1,23 +1,24 @@
-//! The log engine: rows in files that only grow at their end, and an index of all keys in memory.
+//! The log engine: rows in append-only files, with an in-memory index of all keys.
 //!
-//! A write costs one append and its part of a sync; a read costs a look at the index and one at the file. In return, the
-//! keys must fit into memory ([`crate::fjall`] is for more of them). This is the design of Bitcask, which Riak used, with
-//! two changes: the keys are in order, and one log holds all partitions.
+//! A write costs one append and its share of a sync. A read costs one index lookup and one file read. In return, the keys must fit into
+//! memory (otherwise use [`crate::fjall`]). This is the design of Riak's Bitcask, with two changes: the keys are ordered, and one log holds
+//! all partitions.
 //!
-//! ```text
-//! segments   the files: the log's segments, oldest first, and spare ones       format   their bytes
-//! index      where the last value of each key lies                             walk     reads groups one by one
-//! writer     appends what clients write, and what the cleaner moves            moves    records between these two
-//! clean      gives back the room of what was overwritten                       recover  fills the index at a start
-//! find       the files of a log that is opened
-//! read       rows and pages                                                    hint     keys without values, for a start
-//! salvage    what is left of damaged groups                                    loss     tells of rows that are lost
-//! disk       the files                                                         key      the keys of the index
-//! sectors    reads and writes beside damaged sectors          brittle   a disk in memory for simulators
-//! ```
+//! | module | purpose |
+//! |---|---|
+//! | `segments`, `format` | the log's segment files and spare files, and their byte format |
+//! | `index`, `key` | the location of each key's latest value |
+//! | `writer` | appends the clients' writes, and the records that compaction moves |
+//! | `clean`, `moves` | compaction, which frees the space of overwritten rows, and its queue to the writer |
+//! | `read` | reads rows and pages |
+//! | `find`, `recover` | find the log's files and rebuild the index at startup |
+//! | `hint` | hint files: keys without values, for a fast start |
+//! | `walk` | iterates over a segment's groups |
+//! | `salvage`, `sectors`, `loss` | recover from damaged groups and sectors, and report lost rows |
+//! | `disk`, `brittle` | the file system interface, and an in-memory disk for simulators |
 //!
-//! Invariant: the last record of a key in the log is its present state. So a record moves only if the index still names
-//! it, and a segment goes only after all older ones.
+//! Invariant: a key's last record in the log is its current state. So a record is moved only if the index still points to it, and a segment
+//! is removed only after all older ones.
 
 #[cfg(any(test, feature = "brittle"))]
 mod brittle;
@@ -69,7 +70,7 @@ pub struct LogOptions {
     pub path: PathBuf,
     /// Threads that read what is not in memory.
     pub read_threads: usize,
-    /// Free bytes that are kept for what makes room.
+    /// The free disk space reserved for work that frees space.
     pub reserve_bytes: u64,
     /// Bytes of batches that may wait for the committer.
     pub waiting_bytes_max: usize,
@@ -79,8 +80,8 @@ pub struct LogOptions {
     pub group_bytes_max: usize,
     /// Reads that may wait for the read threads.
     pub waiting_reads_max: usize,
-    /// Bytes of overwritten and removed rows that stay in the log of even the smallest store. The cleaner would otherwise
-    /// move the rows of a small store all the time.
+    /// Bytes of overwritten and removed rows that even the smallest store tolerates. Without this, compaction would constantly move the
+    /// rows of a small store.
     pub dead_bytes_min: u64,
 }
 
@@ -100,22 +101,22 @@ impl LogOptions {
     }
 }
 
-/// What the writer, the cleaner and the readers of a log share.
+/// The state that a log's writer, compaction thread and readers share.
 struct Shared<D: Disk> {
     index: Index,
     segments: Segments<D>,
     moves: Moves,
     reserve_bytes: u64,
-    /// The rows that were lost before this start, if nobody knows their keys.
+    /// The rows with unknown keys that were lost before this start.
     losses: OnceLock<Losses>,
-    /// Whether the store is closed, for the cleaner.
+    /// Whether the store is closed, which stops the compaction thread.
     work: Mutex<bool>,
     work_came: Condvar,
 }
 
-/// How often the cleaner looks whether there is something to do.
+/// How often the compaction thread polls for work.
 const CLEANER_LOOKS_EVERY: Duration = Duration::from_secs(1);
-/// After how many looks the hint file of the last segment is written again. If a key is damaged that no hint file has, the next
+/// The number of polls after which the last segment's hint file is rewritten. If a key is damaged before it is in a hint file, the next
 /// start may lose the row.
 const LOOKS_PER_LAST_HINT: u32 = 60;
 
@@ -134,7 +135,7 @@ impl<D: Disk> Shared<D> {
         self.work_came.notify_all();
     }
 
-    /// Makes spare files and cleans, until the store is closed. One thread runs this.
+    /// The compaction thread: creates spare files, writes hint files and compacts, until the store is closed.
     fn clean_for_ever(&self) -> Result<(), Fault> {
         let fault = |e: std::io::Error| Fault(format!("the log could not be cleaned: {e}"));
         let mut looks = 0;
@@ -239,8 +240,8 @@ impl LogEngine {
         Ok(LogEngine { store: Arc::new(store) })
     }
 
-    /// Returns where rows were lost before this start whose keys nobody knows: files and bytes. [`crate::LOSS_ROW`] tells the
-    /// store's user about them.
+    /// Returns the files and offsets at which rows with unknown keys were lost before this start. [`crate::LOSS_ROW`] reports the loss to
+    /// the store's user.
     pub fn losses(&self) -> &[String] {
         self.store.shared.losses.get().map_or(&[], |losses| &losses.places)
     }
@@ -259,8 +260,8 @@ impl LogEngine {
         from.take_while(|key| key.starts_with(prefix)).map(Bytes::copy_from_slice).collect()
     }
 
-    /// Resolves once a write or a sync has failed, and returns what failed. The store takes no further writes, and the
-    /// process should end. Never resolves for a store that is closed without a fault.
+    /// Resolves with the cause once a write or a sync has failed. The store accepts no further writes, and the process should exit. Never
+    /// resolves if the store is closed without a fault.
     pub fn failure(&self) -> impl Future<Output = String> + Send + 'static {
         self.store.committer.failure()
     }

@@ -1,12 +1,11 @@
-//! Finds out where a scan can continue after a damaged block: at the first key from which the database can read again.
+//! Finds the first readable key after a damaged block, so that a scan can continue.
 //!
-//! The database itself cannot continue the scan: after an error its merging iterator has lost a whole table, and would
-//! show older rows as if they were the newest. So the caller begins a new scan behind the damage. This module finds its
-//! first key by a binary search between the last key that was read and the end.
+//! The database cannot continue the scan itself: after an error its merging iterator has lost a whole table, and would return older rows as
+//! if they were the newest. So the caller starts a new scan after the damage. This module finds the start key by a binary search between
+//! the last key that was read and the end.
 
-/// Returns a key in `(from, end)` from which reading succeeds: the least one that a binary search finds, or `None`. If
-/// there are several damaged blocks, it may skip readable rows between them. So the caller must not conclude that a row
-/// which it did not get does not exist.
+/// Returns the least key in `(from, end)` from which the binary search can read, if any. With several damaged blocks it may skip readable
+/// rows between them, so the caller must not conclude that a missing row does not exist.
 pub(crate) fn first_readable(from: &[u8], end: &[u8], reads: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
     let common = from.iter().zip(end).take_while(|(a, b)| a == b).count();
     let length = common + 1 + PRECISION_BYTES;
@@ -23,14 +22,14 @@ pub(crate) fn first_readable(from: &[u8], end: &[u8], reads: impl Fn(&[u8]) -> b
     found
 }
 
-/// Returns the key cut or padded to `length` bytes, to be used as the digits of a fraction.
+/// Truncates or pads the key to `length` bytes, to be used as the digits of a fraction.
 fn digits(key: &[u8], length: usize) -> Vec<u8> {
     let mut digits = key[..key.len().min(length)].to_vec();
     digits.resize(length, 0);
     digits
 }
 
-/// Returns the middle between two fractions of equal length; `None` if there is no fraction between them.
+/// Returns the midpoint of two fractions of equal length, or `None` if they are adjacent.
 fn between(low: &[u8], high: &[u8]) -> Option<Vec<u8>> {
     let mut carry = 0;
     let mut sum: Vec<u16> = vec![0; low.len()];

@@ -1,23 +1,18 @@
-//! Checks the database's journals before the database opens them, because the database can silently lose synced batches
-//! if a journal is damaged.
+//! Checks fjall's journals before it opens them, because it can silently lose synced batches if a journal is damaged.
 //!
-//! fjall replays a journal up to the first bytes that it cannot read, cuts the file there and goes on. So one damaged
-//! byte in the middle silently loses every synced batch after it. And if the power failed while a group was only half
-//! written, fjall may find a wrong checksum there and refuse to open the database at all. The committer writes one
-//! group at a time and syncs it before the next. So this module can tell damage to synced groups from a half-written
-//! last group:
+//! fjall replays a journal up to the first unreadable bytes, truncates the file there and continues. So one damaged byte in the middle
+//! silently loses every synced batch after it. And if a power failure tore the last group, fjall may find a wrong checksum and refuse to
+//! open the database at all. The committer syncs each group before it writes the next, so this module can distinguish damage to synced
+//! groups from a torn last group:
 //!
-//! - If a whole group follows anywhere after the damage, synced bytes are damaged: this module refuses the store.
-//! - If no whole group follows, and the store was not closed cleanly, the damage is the group that was being written at
-//!   the crash: this module cuts off that group. (If exactly the last synced group was damaged later, this looks the
-//!   same, and that group is cut off too.)
-//! - After a clean close the `CLEAN` file says where the journal ends. If it ends elsewhere, this module refuses the
-//!   store.
+//! - If an intact group follows anywhere after the damage, synced bytes are damaged, and the store is refused.
+//! - If none follows and the store was not closed cleanly, the damage is the group that was being written at the crash, and it is
+//!   truncated. (Later damage to just the last synced group looks the same, so that group is truncated too.)
+//! - After a clean close, the `CLEAN` file says where the journal ends. If it ends elsewhere, the store is refused.
 //!
-//! After a failed sync, the operating system may show the last group although the disk lacks it, and never write it. If
-//! the store went on behind such a group, the next power cut would leave a gap. So unless the store was closed cleanly,
-//! this module writes the last groups again, as they are, and syncs them. Apart from that it only reads journals, or cuts
-//! them at the end of a whole group.
+//! After a failed sync, the last group may be in the page cache but never reach the disk. If the store appended after such a group, the
+//! next power failure would leave a gap. So unless the store was closed cleanly, this module rewrites the last groups unchanged and syncs
+//! them. Otherwise it only reads journals, or truncates them at the end of an intact group.
 //!
 //! ```text
 //! fjall 3 journal: groups, then zeros or the end of the file. Integers are little-endian.
@@ -39,12 +34,11 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 pub struct JournalCheck {
     /// Whether the store had been closed cleanly.
     pub was_clean: bool,
-    /// Bytes of a half-written last group that were cut off.
+    /// Bytes of a torn last group that were truncated.
     pub cut_bytes: u64,
 }
 
-/// Checks the journals of the database in `store/fjall`, cuts a half-written last group, and makes sure that the disk has
-/// the others.
+/// Checks the journals of the database in `store/fjall`, truncates a torn last group, and makes sure that the other groups are on disk.
 pub(crate) fn check(store: &Path, database: &Path) -> Result<JournalCheck, OpenError> {
     let clean = read_clean_mark(store)?;
     let journals = journals_of(database)?;
@@ -52,7 +46,7 @@ pub(crate) fn check(store: &Path, database: &Path) -> Result<JournalCheck, OpenE
     if clean.is_none() {
         for ((_, path), end) in journals.iter().zip(ends) {
             match write_last_groups_again(path, end) {
-                // Forgets what only the memory has, so that the store opens for reads.
+                // Drop what is only in the page cache, so that the store can still open for reads.
                 Err(e) if lacks_room(&e) => {
                     forget_cached(path).map_err(|e| refused(path, &e))?;
                     cut_bytes += cut_torn_group(store, &journals, clean)?.0;
@@ -64,8 +58,8 @@ pub(crate) fn check(store: &Path, database: &Path) -> Result<JournalCheck, OpenE
     Ok(JournalCheck { was_clean: clean.is_some(), cut_bytes })
 }
 
-/// Refuses damaged journals, and cuts a half-written last group. Returns its bytes, and where the whole groups of each
-/// journal end.
+/// Refuses damaged journals, and truncates a torn last group. Returns the torn group's size, and where the intact groups of each journal
+/// end.
 fn cut_torn_group(
     store: &Path,
     journals: &[(u64, PathBuf)],
@@ -107,7 +101,7 @@ fn cut_torn_group(
     Ok((cut_bytes, ends))
 }
 
-/// Writes the last groups of a journal again, as they are, and syncs it. `end` is where they end.
+/// Rewrites the last groups of a journal unchanged, and syncs it. `end` is where they end.
 fn write_last_groups_again(path: &Path, end: u64) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let mut chunk = vec![0; READ_BYTES];
@@ -119,7 +113,7 @@ fn write_last_groups_again(path: &Path, end: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Has the next reads of a file come from the disk.
+/// Evicts a file from the page cache, so that the next reads come from the disk.
 fn forget_cached(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     file.sync_all()?;
@@ -198,7 +192,7 @@ fn journals_of(database: &Path) -> Result<Vec<(u64, PathBuf)>, OpenError> {
     Ok(journals)
 }
 
-/// How many bytes of a journal are whole groups, and how many follow up to its last byte that is not zero.
+/// How many bytes of a journal are intact groups, and how many follow up to its last nonzero byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Extent {
     whole: u64,
@@ -219,7 +213,7 @@ fn extent_of(path: &Path, seqno: &mut Option<u64>) -> io::Result<Extent> {
     Ok(Extent { whole, rest: length_without_zeros(&mut file, whole)? })
 }
 
-/// Reads one group and returns its sequence number, or `None` if there is no whole group, for whatever reason.
+/// Reads one group and returns its sequence number, or `None` if there is no intact group.
 fn read_group(reader: &mut impl Read) -> io::Result<Option<u64>> {
     match try_read_group(reader) {
         Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
@@ -277,8 +271,7 @@ fn hash_through(reader: &mut impl Read, checksum: &mut Xxh3, mut length: u64) ->
     Ok(())
 }
 
-/// Whether a whole group starts at or after the byte at `from`. The caller has stopped at `from`, so if a readable
-/// group starts there, it is out of order.
+/// Whether an intact group starts at or after `from`. The caller stopped at `from`, so a readable group right there is out of order.
 fn holds_whole_group(path: &Path, from: u64) -> io::Result<bool> {
     let mut file = File::open(path)?;
     let length = length_without_zeros(&mut file, from)?;
@@ -367,7 +360,7 @@ mod tests {
         assert_eq!(read_clean_mark(place.path()).unwrap(), None);
     }
 
-    /// After a failed sync only the memory may have the last group.
+    /// After a failed sync, the last group may exist only in the page cache.
     #[test]
     fn after_a_crash_the_end_of_a_journal_is_written_again_and_after_a_clean_close_not() {
         let place = tempfile::tempdir().unwrap();

@@ -1,8 +1,8 @@
-//! Checks the lists of tables before the database reads them.
+//! Verifies fjall's manifests (its lists of tables) before it reads them.
 //!
-//! One small file per keyspace, `vN`, lists the tables in force, in the order in which they hide each other's rows. The
-//! database writes that file's checksum into the file `current` beside it, but never verifies it. If one bit of the
-//! list flips, older rows can come back as if they were the newest. So this module verifies the checksum.
+//! One small file per keyspace, `vN`, lists the live tables in the order in which they shadow each other. The database writes its checksum
+//! into the file `current` beside it, but never verifies it. One flipped bit could bring older rows back as if they were the newest, so
+//! this module verifies the checksum.
 //!
 //! ```text
 //! fjall/keyspaces/K/current   0  8  N, little-endian

@@ -1,15 +1,14 @@
-//! Merges tables on a thread that Gramme runs beside the database's own.
+//! Compacts fjall's tables on a thread of our own.
 //!
-//! The database can merge by itself, with two drawbacks: if one of its merges finds no room on the disk, the database
-//! refuses all further work, and while one of its threads merges, another uses a processor for nothing. So Gramme sets
-//! it to merge only when far too many tables wait ([`DATABASE_MERGES_FROM`]), and gives it one thread, which writes
-//! tables out. This module does the same merges by the database's own strategy, one after the other. If a merge finds
-//! no room, this module drops the merge and tries again once there is more room.
+//! The database's built-in compaction has two drawbacks: if it runs out of disk space, the database refuses all further work, and while one
+//! of its threads compacts, another spins. So Gramme lets it compact only when far too many tables are waiting ([`DATABASE_L0_THRESHOLD`]),
+//! and gives it one thread, for flushes. This module runs the same compactions with the database's own strategy, one at a time. If one runs
+//! out of space, it is aborted, and retried once more space is free.
 //!
-//! While the disk is short of room, this module also writes out rows before the memtable is full, and merges more than
-//! usual. A deleted row takes the room of its value until both meet in a merge.
+//! While the disk is low on space, this module also flushes the memtable early and compacts more than usual, because a deleted row's value
+//! takes up space until a compaction merges it with its tombstone.
 //!
-//! Invariant: a merge stops before it leaves less free space than `floor_bytes` of [`Space`].
+//! Invariant: a compaction stops before free space falls below `floor_bytes` of [`Space`].
 
 use crate::committer::Fault;
 use crate::fjall::rows::Rows;
@@ -25,10 +24,10 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What the merging thread shares with the committer and with the database.
+/// The state that the compaction thread shares with the committer and the database.
 pub(crate) struct Merging {
     pub(crate) space: Space,
-    /// Whether tables may have been written since the merging thread last looked for some to merge.
+    /// Whether tables may have been written since the compaction thread last checked.
     is_called: Mutex<bool>,
     call_came: Condvar,
     waits_for_room: AtomicBool,
@@ -49,24 +48,24 @@ impl Merging {
         }
     }
 
-    /// Tells the merging thread that a table was or will soon be written.
+    /// Notifies the compaction thread that a table was, or will soon be, written.
     pub(crate) fn call(&self) {
         *self.is_called.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.call_came.notify_one();
     }
 
-    /// Whether the last merge found no room.
+    /// Whether the last compaction ran out of space.
     pub(crate) fn waits_for_room(&self) -> bool {
         self.waits_for_room.load(Relaxed)
     }
 
-    /// Tells the merging thread to end. It drops a merge that is under way.
+    /// Stops the compaction thread, aborting any compaction in progress.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Relaxed);
         self.call();
     }
 
-    /// Waits until [`Merging::call`] is called, but at most a second. Returns whether the store is still open.
+    /// Waits up to a second for [`Compaction::notify`]. Returns whether the store is still open.
     fn wait(&self) -> bool {
         let is_called = self.is_called.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self.call_came.wait_timeout_while(is_called, LOOK_EVERY, |is_called| !*is_called);
@@ -74,7 +73,7 @@ impl Merging {
         !self.is_closed.load(Relaxed)
     }
 
-    /// Returns why a merge must stop, or `None` if it may continue.
+    /// Returns why a compaction must stop, or `None` if it may continue.
     fn hindrance(&self) -> Option<ErrorKind> {
         if self.is_closed.load(Relaxed) {
             return Some(ErrorKind::Interrupted);
@@ -84,29 +83,29 @@ impl Merging {
     }
 }
 
-/// The merging thread: merges tables when there are enough, and removes the files of merged ones.
+/// The compaction thread: compacts tables when there are enough, and removes obsolete files.
 pub(crate) struct Merger {
     merging: Arc<Merging>,
     rows: Rows,
     put_off: Option<PutOff>,
-    /// The range of table numbers in which a dropped merge has left unused files.
+    /// The range of table numbers in which an aborted compaction has left unused files.
     leftovers: Option<Range<u64>>,
     thrift: Thrift,
 }
 
-/// What the merging thread does to make room on a disk that is short of it.
+/// The state of the attempts to free space on a nearly full disk.
 enum Thrift {
-    /// It begins again at this time, or once this many rows were written.
+    /// Paused until this time, or until the count of written rows reaches this number.
     Rests(Instant, u64),
-    /// It waits until the rows in memory are written out. So many rows were written before.
+    /// Waiting for the memtable to be flushed. Carries the count of written rows before the flush.
     WritesOut(u64),
 }
 
-/// A merge that was dropped because it lacked room or another resource, such as open files.
+/// A compaction that was aborted for lack of disk space or another resource, such as file descriptors.
 struct PutOff {
     lack: ErrorKind,
     since: Instant,
-    /// The free bytes before it began, if it lacked room.
+    /// The free bytes before it started, if it ran out of space.
     free_bytes: Option<u64>,
 }
 
@@ -116,7 +115,7 @@ impl Merger {
         Merger { merging, rows, put_off: None, leftovers: None, thrift }
     }
 
-    /// Works until the store is closed or a merge fails for good.
+    /// Runs until the store is closed or a compaction fails permanently.
     pub(crate) fn run(mut self) -> Result<(), Fault> {
         while self.merging.wait() {
             self.leftovers = self.leftovers.take().filter(|tables| !self.rows.remove_leftovers(tables));
@@ -131,8 +130,8 @@ impl Merger {
         Ok(())
     }
 
-    /// Whether to try a dropped merge again: there is more free space than last time, or, if it lacked another
-    /// resource, enough time has passed.
+    /// Whether a compaction may start. After an aborted one there must be more free space than last time or, if it lacked another resource,
+    /// enough time must have passed.
     fn may_merge(&self) -> bool {
         let Some(put_off) = &self.put_off else { return true };
         match (put_off.free_bytes, self.merging.space.free_bytes()) {
@@ -141,7 +140,7 @@ impl Merger {
         }
     }
 
-    /// Merges until there is nothing more to merge, or until a merge lacks a resource.
+    /// Compacts until there is nothing left to do, or a resource runs out.
     fn merge(&mut self) -> Result<(), Fault> {
         self.put_off = self.merge_with(Rows::merge_once)?;
         let waits = self.put_off.as_ref().is_some_and(|put_off| put_off.lack != ErrorKind::Interrupted);
@@ -149,7 +148,7 @@ impl Merger {
         Ok(())
     }
 
-    /// Merges in this way until it changes nothing more, or until a merge is dropped.
+    /// Repeats `step` until it changes nothing, or is aborted.
     fn merge_with(&mut self, merge: fn(&Rows) -> Result<(), LsmError>) -> Result<Option<PutOff>, Fault> {
         loop {
             let free_bytes = self.merging.space.free_bytes();
@@ -172,7 +171,7 @@ impl Merger {
         }
     }
 
-    /// Takes a step towards more room: has the rows in memory written out, or merges all that there is room for.
+    /// Takes one step towards freeing space: flushes the memtable, or compacts as much as the free space allows.
     fn make_room(&mut self) -> Result<(), Fault> {
         let written = self.merging.written.load(Relaxed);
         match self.thrift {
@@ -200,8 +199,7 @@ impl Merger {
     }
 }
 
-/// Returns the kind of resource that a merge lacked, if a later try may succeed; `None` for any other error, which may
-/// mean damage.
+/// Returns which resource a compaction lacked, if a retry may succeed. Returns `None` for any other error, which may mean damage.
 fn lack(error: &LsmError) -> Option<ErrorKind> {
     let LsmError::Io(error) = error else { return None };
     let is_out_of_files = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE]
@@ -216,7 +214,7 @@ fn lack(error: &LsmError) -> Option<ErrorKind> {
     }
 }
 
-/// Watches the free space during merges: the database passes each row to this filter before it writes the row.
+/// Watches the free space during compactions: the database passes each row to this filter before writing it.
 pub(crate) struct Guard(pub(crate) Arc<Merging>);
 
 impl Factory for Guard {
@@ -225,8 +223,8 @@ impl Factory for Guard {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        // Only merges on our thread are watched. If one of the database's own merges got an error from the filter, the
-        // database would refuse all further work.
+        // Watch only compactions on our own thread. If one of the database's compactions got an error from the filter, the database would
+        // refuse all further work.
         let is_ours = thread::current().name() == Some(MERGING_THREAD);
         Box::new(Watch { merging: is_ours.then(|| self.0.clone()), bytes: LOOK_BYTES })
     }
@@ -252,35 +250,31 @@ impl CompactionFilter for Watch {
     }
 }
 
-/// The database logs this text when a merge was only put off, so that the log can distinguish it from a failure.
+/// The database logs this text when a compaction was only deferred, so that our log can distinguish it from a failure.
 pub const MERGE_PUT_OFF: &str = "merging is put off";
 pub(crate) const MERGING_THREAD: &str = "gramme-merge";
-/// The merging thread merges new tables when there are at least this many.
+/// The number of level 0 tables at which our thread compacts them.
 pub(crate) const MERGES_FROM: u8 = 4;
-/// The database merges new tables by itself when there are at least this many. At this number it slows writes down
-/// anyway.
+/// The number of level 0 tables at which the database compacts them itself. At this number it throttles writes anyway.
 pub(crate) const DATABASE_MERGES_FROM: u8 = 30;
-/// While merging waits for room, the engine refuses writes if there are at least this many new tables.
+/// While compaction waits for space, the engine refuses writes at this number of level 0 tables.
 pub(crate) const NEW_TABLES_MAX: usize = 20;
-/// The size of merged tables. The first level holds four of them, so that a merge of new tables needs about as much
-/// room as the new tables take.
+/// The size of compacted tables. Level 1 holds four of them, so that compacting level 0 needs about as much space as level 0 takes.
 pub(crate) const TABLE_BYTES: u64 = 16 << 20;
-/// The longest time after which the thread looks for tables to merge or files to remove, even without a call.
+/// How often the thread checks for tables to compact or files to remove, even without a notification.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How many bytes a merge writes before it checks the free space again.
+/// How many bytes a compaction writes between checks of the free space.
 const LOOK_BYTES: usize = 4 << 20;
-/// A merge that found no room is tried again when there is this much more free space.
+/// A compaction that ran out of space is retried once this much more is free.
 const MORE_ROOM_BYTES: u64 = 16 << 20;
-/// Making room has helped if the tables are this much smaller.
+/// An attempt to free space succeeds if it shrinks the tables by this much.
 const HELP_BYTES: u64 = 1 << 20;
-/// After it has helped, the thread rests for so many times as long as it took, so that most of the disk's time is left to
-/// clients.
+/// After a successful attempt, the thread pauses for this multiple of the time it took, to leave most of the disk's time to clients.
 const REST_TIMES: u32 = 4;
-/// How long the thread rests after it has not helped, unless this many rows are written meanwhile: a node always writes a few
-/// about itself.
+/// The pause after an unsuccessful attempt. It ends early after `ROWS_MIN` written rows (a node always writes a few of its own).
 const REST_IN_VAIN: Duration = Duration::from_secs(60);
 const ROWS_MIN: u64 = 100;
-/// How long the thread waits before it tries a merge again that lacked another resource than room.
+/// The delay before retrying a compaction that lacked a resource other than disk space.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

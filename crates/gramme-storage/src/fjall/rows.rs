@@ -1,4 +1,4 @@
-//! Reads rows and pages from the database's one keyspace, and continues behind damaged bytes.
+//! Reads rows and pages from the database's single keyspace, skipping damaged blocks.
 
 use crate::directory::OpenError;
 use crate::engine::{EngineError, Page, Scan, first_key_after};
@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The one keyspace, and the database that it lies in.
+/// The keyspace and its database.
 #[derive(Clone)]
 pub(crate) struct Rows {
     pub(crate) database: Database,
@@ -145,8 +145,7 @@ impl Rows {
     }
 }
 
-/// Whether the range is empty because `after` lies behind all keys with the prefix. The database does not accept such a
-/// range.
+/// Whether the range is empty because `after` is past all keys with the prefix. The database rejects such a range.
 fn is_empty_range(from: &Bound<Vec<u8>>, to: &Bound<Vec<u8>>) -> bool {
     match (from, to) {
         (Bound::Excluded(from) | Bound::Included(from), Bound::Excluded(to)) => from >= to,
@@ -169,8 +168,8 @@ fn is_truncation(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData)
 }
 
-/// The total length of journals at which the database begins to write out tables, so that it can remove old journals.
-/// This is the least that fjall accepts, so that a start replays as little as possible.
+/// The total journal size at which the database flushes tables, so that it can remove old journals. This is fjall's minimum, so that a
+/// start replays as little as possible.
 const JOURNAL_BYTES: u64 = 64 << 20;
 /// How many damaged blocks a scan skips for one page. If there are more, the scan fails.
 const DAMAGES_PER_PAGE_MAX: usize = 64;

@@ -1,8 +1,8 @@
-//! Decides by the free space on the store's file system what may still be written there.
+//! Decides what may still be written, from the free space on the store's file system.
 //!
-//! If the database meets a full disk while it writes a table, the store is lost until a restart. So the engine asks its
-//! callers to write nothing but what makes room while there is still some free space, the *reserve*. Merging needs more
-//! space at first and then frees some. Both may use the reserve down to the *floor*.
+//! If the disk fills up while the database writes a table, the store is unusable until a restart. So once only the *reserve* is free, the
+//! engine asks its callers to make only writes that free space. Compaction also needs space before it frees any. Both may use the reserve
+//! down to the *floor*.
 
 use std::path::{Path, PathBuf};
 
@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 pub(crate) struct Space {
     path: PathBuf,
     reserve_bytes: u64,
-    /// Free bytes that merging must leave, so that rows which the store has already accepted can be written out as
-    /// tables.
+    /// Free bytes that compaction must leave, so that rows which the store has already accepted can be flushed.
     pub(crate) floor_bytes: u64,
 }
 
@@ -27,17 +26,17 @@ impl Space {
         Some(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
-    /// Returns how many bytes of rows there is room for. If the system does not say how much is free, there is room for
-    /// all: a disk that is really full fails the write itself.
+    /// Returns how many bytes of rows may be written. If the free space is unknown there is no limit: on a really full disk the write
+    /// itself fails.
     pub(crate) fn room(&self) -> u64 {
         self.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(self.floor_bytes))
     }
 
-    /// Whether there is room only in the reserve.
+    /// Whether only the reserve is free.
     pub(crate) fn is_short(&self) -> bool {
         self.free_bytes().is_some_and(|free| free < self.reserve_bytes)
     }
 }
 
-/// The floor is at most this: room for five memtables that wait to be written out, and a little more.
+/// The highest floor: space for five memtables that wait to be flushed, and a little more.
 const FLOOR_BYTES_MAX: u64 = 64 << 20;

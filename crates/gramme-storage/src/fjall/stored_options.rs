@@ -1,9 +1,9 @@
-//! Changes one option of existing stores. The database stores a keyspace's options when it makes the keyspace, and
-//! reads them back at each opening. The database's builder offers no way to change them later.
+//! Changes one option of existing stores. The database stores a keyspace's options at its creation and reads them back at every open, and
+//! its builder offers no way to change them.
 //!
-//! The option is the number of new tables at which the database merges by itself. In stores of the first release this
-//! is 4. With 4, the database would merge at the same time as [`crate::fjall::merging`], on its one thread, which must write
-//! tables out. The first release can still open a store with the new number; it then merges more rarely.
+//! The option is the number of level 0 tables at which the database compacts by itself. In stores of the first release it is 4, so the
+//! database would compete with [`crate::fjall::merging`], on the one thread that it needs for flushes. The first release can still open a
+//! store with the new number; it then compacts less often.
 //!
 //! ```text
 //! fjall/keyspaces/0   a tree of its own:  "c"  u64 keyspace, big-endian  "leveled_l0_threshold"  ->  u8
@@ -13,8 +13,7 @@ use ::fjall::{AbstractTree, LsmError, SeqNo};
 use lsm_tree::{Config, Guard, SequenceNumberCounter};
 use std::path::Path;
 
-/// Sets the number of new tables at which the database merges by itself to `tables`, in every keyspace. The database
-/// must be closed.
+/// Sets the database's own level 0 compaction threshold to `tables`, in every keyspace. The database must be closed.
 pub(crate) fn put_off_merging(database: &Path, tables: u8) -> Result<(), LsmError> {
     let path = database.join("keyspaces/0");
     if !path.join("current").exists() {
@@ -32,8 +31,7 @@ pub(crate) fn put_off_merging(database: &Path, tables: u8) -> Result<(), LsmErro
     if others.is_empty() {
         return Ok(());
     }
-    // Writes the rows with a greater sequence number than all old ones: of two rows with one key the greater number
-    // wins.
+    // The new rows need a higher sequence number than all old ones, so that they win.
     seqno.set(options.get_highest_seqno().map_or(0, |highest| highest + 1));
     let mut rows = options.ingestion()?;
     for key in others {

@@ -1,4 +1,4 @@
-//! Keeps in mind that a database has failed in the background, so that the next open reads all of it first.
+//! The `SUSPECT` file records that the database failed in the background, so that the next open verifies all rows first.
 
 use crate::directory::{OpenError, refused, sync_directory};
 use std::fs::{self, File};

@@ -1,6 +1,6 @@
-//! Merges tables of the database's one keyspace, and removes the files of tables that are no longer used.
+//! Compacts the tables of the database's keyspace, and removes the files of obsolete tables.
 //!
-//! This module uses parts of fjall that its documentation hides, so Cargo.toml pins fjall's version.
+//! This module uses hidden parts of fjall's API, so Cargo.toml pins fjall's version.
 
 use crate::fjall::merging::{MERGES_FROM, TABLE_BYTES};
 use crate::fjall::rows::Rows;
@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 impl Rows {
-    /// Returns the number of the present list of tables. It changes whenever a table is added or removed.
+    /// Returns the id of the current list of tables. It changes whenever a table is added or removed.
     pub(crate) fn table_list(&self) -> u64 {
         self.keyspace.tree.current_version().id()
     }
@@ -23,20 +23,19 @@ impl Rows {
         self.keyspace.tree.next_table_id()
     }
 
-    /// Merges the tables that the database's own strategy chooses, if any. After an error all tables are as they were
-    /// before, but there may be unused files of new tables.
+    /// Compacts the tables that the database's own strategy chooses, if any. After an error all tables are unchanged, but unused files of
+    /// new tables may remain.
     pub(crate) fn merge_once(&self) -> Result<(), LsmError> {
         self.merge_by(Leveled::default().with_l0_threshold(MERGES_FROM).with_table_target_size(TABLE_BYTES))
     }
 
-    /// Merges like [`Rows::merge_once`], but goes on until nearly all rows are in the last level, where each is stored
-    /// only once.
+    /// Like [`Rows::compact_once`], but pushes nearly all rows down to the last level, where each is stored only once.
     pub(crate) fn merge_down_once(&self) -> Result<(), LsmError> {
         let levels = Leveled::default().with_l0_threshold(1).with_level_ratio_policy(vec![1.0]);
         self.merge_by(levels.with_table_target_size(TABLE_BYTES / 4))
     }
 
-    /// Merges all tables, unless each row is stored only once. That takes as much room as all rows.
+    /// Runs a major compaction, unless each row is already stored only once. It needs as much free space as all rows take.
     pub(crate) fn merge_all(&self) -> Result<(), LsmError> {
         if self.keyspace.tree.current_version().iter_levels().filter(|level| !level.is_empty()).count() < 2 {
             return Ok(());
@@ -55,10 +54,9 @@ impl Rows {
         self.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc()
     }
 
-    /// Removes the files of merged tables. The database keeps old lists of tables, and so the tables, for snapshots
-    /// that may still be open. It checks whether it still needs the old lists only on two occasions: when a memtable is
-    /// full, which never happens on a node without writes, and after every [`SNAPSHOTS_BETWEEN_LOOKS`] closed
-    /// snapshots. So this function opens and closes that many.
+    /// Removes the files of compacted tables. The database keeps old lists of tables, and so the tables, for snapshots that may still be
+    /// open. It checks whether it still needs them only when a memtable is full, which never happens on a node without writes, and after
+    /// every [`SNAPSHOTS_PER_GC`] closed snapshots. So this function opens and closes that many.
     pub(crate) fn let_go_of_merged_tables(&self) {
         let tree = &self.keyspace.tree;
         if tree.version_free_list_len() == 0 {
@@ -71,11 +69,11 @@ impl Rows {
         let _ = tree.get_version_history_lock().maintenance(self.keyspace.path(), self.seen_by_all());
     }
 
-    /// Removes the unused files that a dropped merge has left in this range of table numbers, and returns whether all
-    /// of them are removed. It removes none while the database itself is merging.
+    /// Removes the unused files that an aborted compaction left in this range of table numbers, and returns whether all are gone. It
+    /// removes none while the database itself is compacting.
     pub(crate) fn remove_leftovers(&self, numbers: &Range<u64>) -> bool {
         let tree = &self.keyspace.tree;
-        // While this function holds the lock, the database writes out no table, whose file would look unused.
+        // The lock prevents a flush, whose new file would look unused.
         let _no_flush = tree.get_flush_lock();
         if self.database.active_compactions() > 0 {
             return false;

@@ -9,11 +9,11 @@ use ::fjall::{AbstractTree, LsmError, OwnedWriteBatch, PersistMode, Slice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The database, as the committer writes to it.
+/// The committer's write handle to the database.
 pub(crate) struct Writer {
     rows: Rows,
     merging: Arc<Merging>,
-    /// If the memtable is larger than this, the writer makes the database begin a new one.
+    /// The writer rotates the memtable when it is larger than this.
     memtable_bytes: u64,
     /// The size of the memtable after the last append.
     written_bytes: u64,
@@ -24,9 +24,8 @@ impl Writer {
         Writer { rows, merging, memtable_bytes: options.memtable_bytes, written_bytes: 0 }
     }
 
-    /// Begins a new memtable if the present one is too large. The database leaves this to its one thread, and sends the
-    /// thread a request after every batch until it is done. While that thread is busy with writing out a table, the
-    /// memtable and the queue of requests would both grow without limit.
+    /// Rotates the memtable if it is too large. The database leaves this to its one thread, and sends that thread a request after every
+    /// batch until it is done. While the thread is busy with a flush, the memtable and the request queue would both grow without limit.
     fn bound_memtable(&mut self) -> Result<(), ::fjall::Error> {
         let before =
             std::mem::replace(&mut self.written_bytes, self.rows.keyspace.tree.active_memtable().size());
@@ -65,7 +64,7 @@ impl Log for Writer {
                 Change::Remove(key) => rows.remove(&self.rows.keyspace, Slice::from(key.clone())),
             }
         }
-        // After a write that found no room, the database takes no other: half a group may be in its journal.
+        // After a write that ran out of space, the database accepts no more: half a group may be in its journal.
         let appended = rows.commit().and_then(|()| self.bound_memtable());
         appended.map_err(|e| NotAppended::Fault(write_fault(&e)))
     }
@@ -74,9 +73,8 @@ impl Log for Writer {
         self.rows.database.persist(PersistMode::SyncData).map_err(|e| write_fault(&e))
     }
 
-    /// Checks whether the database has failed in the background, which it reports only when something is written. Also
-    /// publishes a new sequence number, since the database removes merged tables only once there is a newer number than
-    /// theirs.
+    /// Checks whether the database has failed in the background, which it reports only on a write. Also publishes a new sequence number,
+    /// since the database removes compacted tables only once there is a newer number than theirs.
     fn look_after(&mut self, _: impl Fn() -> bool) -> Result<(), Fault> {
         self.rows.database.persist(PersistMode::Buffer).map_err(|e| write_fault(&e))?;
         let supervisor = &self.rows.database.supervisor;
@@ -84,7 +82,7 @@ impl Log for Writer {
         Ok(())
     }
 
-    /// Leaves out the journals, which have everything a second time and whose files are longer than what is in them.
+    /// Excludes the journals, which duplicate the rows and are preallocated.
     fn stored_bytes(&mut self) -> u64 {
         self.rows.keyspace.disk_space() + self.written_bytes
     }

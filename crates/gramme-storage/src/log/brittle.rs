@@ -1,5 +1,5 @@
-//! A log on a disk in memory that tears, forgets and reorders what was not synced when the power fails, for tests and
-//! simulators. It runs no threads: the caller says when the log is synced and when the cleaner takes a step.
+//! A log on an in-memory disk, for tests and simulators. A simulated power failure tears, drops and reorders unsynced writes. It runs no
+//! threads: the caller decides when the log is synced and when compaction takes a step.
 
 use super::Shared;
 use super::clean::SPARES;
@@ -23,9 +23,9 @@ pub struct BrittleLog {
     pub(super) disk: Brittle,
     shared: Arc<Shared<Brittle>>,
     writer: Writer<Brittle>,
-    /// The segment that the cleaner is emptying.
+    /// The segment that is being compacted.
     cleaning: Option<Arc<Segment<BrittleFile>>>,
-    /// Where the last group begins: its segment and the place there.
+    /// The segment and offset at which the last group starts.
     last_group: (u32, u64),
 }
 
@@ -68,19 +68,18 @@ impl BrittleLog {
         self.writer.sync().expect("the disk does not fail");
     }
 
-    /// A sync fails. Readers see what was appended until the power fails, but the disk has not taken it.
+    /// Simulates a failed sync. Readers see the appended rows until the power fails, but they never reach the disk.
     pub fn fail_sync(&mut self) {
         self.disk.fails.store(true, Relaxed);
         self.writer.sync().expect_err("the disk fails");
     }
 
-    /// The process ends, and the log is opened again. The power does not fail.
+    /// Simulates a process restart without a power failure.
     pub fn restart(&mut self) {
         *self = BrittleLog::open(self.disk.clone());
     }
 
-    /// Takes one step of cleaning, as the cleaner's thread does while the writer goes on. Returns whether a segment was
-    /// given back.
+    /// Takes one compaction step, as the compaction thread does while the writer continues. Returns whether a segment was freed.
     pub fn clean(&mut self) -> bool {
         let mut is_done = false;
         match &self.cleaning {
@@ -101,13 +100,13 @@ impl BrittleLog {
         is_done
     }
 
-    /// The power fails, and the log is opened again. `coin` decides of each unsynced sector whether it is there.
+    /// Simulates a power failure and reopens the log. `coin` decides whether each unsynced sector survives.
     pub fn crash(&mut self, coin: impl FnMut() -> bool) {
         self.disk.crash(coin);
         *self = BrittleLog::open(self.disk.clone());
     }
 
-    /// Flips a bit of this row on the disk, as age does: in its key, or at the end of its value. The log must have the row.
+    /// Simulates bit rot: flips a bit in this row's key, or at the end of its value. The log must have the row.
     pub fn flip(&mut self, key: &[u8], in_key: bool) {
         let (place, file) = self.find_old(key);
         let at = place.at as usize + if in_key { RECORD_BYTES } else { place.len as usize - 1 };
@@ -117,8 +116,8 @@ impl BrittleLog {
         });
     }
 
-    /// Garbles the key of this row on the disk. If no hint file has the key yet, the next start loses the row. Returns `false` if
-    /// the row lies in the last group: there, damage looks like a write that a crash has torn.
+    /// Garbles this row's key on disk. If the key is in no hint file yet, the next start loses the row. Returns `false` if the row is in
+    /// the last group, where damage looks like a torn write.
     pub fn garble_key(&mut self, key: &[u8]) -> bool {
         let Some(place) = self.shared.index.get(key) else { return false };
         if (place.segment, u64::from(place.at)) >= self.last_group {
@@ -133,8 +132,8 @@ impl BrittleLog {
         true
     }
 
-    /// Makes the sector unreadable in which this row begins, unless the log still grows there, or another segment has lost its
-    /// header.
+    /// Makes the row's first sector unreadable, unless it is in the newest segment, or it is a header and another segment has already lost
+    /// its header.
     pub fn lose_sector(&mut self, key: &[u8]) {
         let (place, file) = self.find_old(key);
         let sector = place.at as usize / SECTOR;
@@ -144,7 +143,7 @@ impl BrittleLog {
         }
     }
 
-    /// Finds a row on the disk. What ages was written long ago, so all hint files are there.
+    /// Finds a row on disk. Bit rot affects old data, so this first writes all hint files.
     fn find_old(&self, key: &[u8]) -> (Place, BrittleFile) {
         self.shared.write_hints(true);
         let place = self.shared.index.get(key).expect("the log has the row");
@@ -181,15 +180,15 @@ pub(super) struct Brittle {
     pub(super) size: Arc<AtomicU64>,
     /// Whether `size` is a quota, which the free bytes do not show.
     pub(super) has_quota: Arc<AtomicBool>,
-    /// Whether every write takes new blocks, also one that overwrites old ones.
+    /// Whether the disk copies on write, so that even an overwrite needs new blocks.
     pub(super) copies: Arc<AtomicBool>,
-    /// Whether the next sync fails. As on Linux, readers then still see what was written, and nobody writes it again.
+    /// Whether the next sync fails. As on Linux, readers then still see the data, but it is never written back.
     pub(super) fails: Arc<AtomicBool>,
     pub(super) read_bytes: Arc<AtomicU64>,
     salt: Arc<AtomicU64>,
 }
 
-/// A file: what is durable, what a reader sees, and what was written in between.
+/// A file's durable bytes, the bytes that readers see, and the unsynced writes.
 #[derive(Clone, Default)]
 pub(super) struct Held {
     pub(super) durable: Vec<u8>,
@@ -222,7 +221,7 @@ impl Brittle {
         (size > 0).then(|| size.saturating_sub(used))
     }
 
-    /// The power fails: of each unsynced sector any version may be left.
+    /// Simulates a power failure: each unsynced sector may be left in any of its versions.
     pub(super) fn crash(&self, mut coin: impl FnMut() -> bool) {
         let mut files = self.files();
         for held in files.values_mut() {
@@ -331,7 +330,7 @@ impl DiskFile for BrittleFile {
             let sector_end = |sector: usize| ((sector + 1) * SECTOR).min(held.shown.len());
             let is_part = |sector: &usize| sector * SECTOR < at || sector_end(*sector) > end;
             if held.unreadable.range(sectors.clone()).any(is_part) {
-                return Err(Errno::IO.into()); // The system must first read the rest.
+                return Err(Errno::IO.into()); // A partial write must first read the rest of the sector.
             }
             held.unreadable.retain(|sector| !sectors.contains(sector));
             held.shown[at..end].copy_from_slice(bytes);

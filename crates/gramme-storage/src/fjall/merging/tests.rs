@@ -1,4 +1,4 @@
-//! Tests the merging thread on a real store, with and without room.
+//! Tests the compaction thread on a real store, with and without free space.
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
@@ -7,7 +7,7 @@ use crate::fjall::FjallOptions;
 use crate::fjall::rows::open_rows;
 use std::path::Path;
 
-/// Returns a merger for a store with this many new tables of the same keys.
+/// Returns a compactor for a store with this many level 0 tables, all with the same keys.
 fn store(path: &Path, space: Space, tables: u8) -> Merger {
     let merging = Arc::new(Merging::new(space));
     let rows = open_rows(&FjallOptions::new(path), &path.join("fjall"), &merging).unwrap();
@@ -20,7 +20,7 @@ fn store(path: &Path, space: Space, tables: u8) -> Merger {
     Merger::new(merging, rows)
 }
 
-/// Runs `work` on a thread with the name by which merges of our own are recognised.
+/// Runs `work` on a thread with the name that identifies our own compactions.
 fn on_merging_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     thread::Builder::new().name(MERGING_THREAD.to_owned()).spawn(work).unwrap().join().unwrap()
 }
