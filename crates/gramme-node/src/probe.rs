@@ -1,5 +1,5 @@
-//! The events that a node reports of its own work. The server counts them for its metrics. The simulator counts them
-//! as coverage: a run is valid only if certain events have occurred.
+//! Probes: events that a node reports about its own work. The server turns them into metrics. The simulator uses them as coverage: a run is
+//! valid only if certain events have occurred.
 
 use gramme_core::paxos::Decree;
 use std::time::Duration;
@@ -10,26 +10,25 @@ pub enum Probe {
     /// This node has coordinated a get, put or list.
     Coordinated {
         operation: Operation,
-        /// The time from the start of the request to its answer.
+        /// The time from the start of the request to its response.
         took: Duration,
         /// Whether the request succeeded.
         ok: bool,
     },
-    /// A get has found so many values that no write had replaced; not reported if it found none.
+    /// The number of siblings that a get has found. Not reported if it found none.
     Found {
         versions: usize,
     },
-    /// This node has handed a put to another coordinator.
+    /// This node has forwarded a put to another coordinator.
     Forwarded,
-    /// The first coordinator did not answer a forwarded put, so this node has asked a second one.
+    /// The first coordinator did not reply to a forwarded put, so this node has tried a second one.
     ForwardedAgain,
     /// A coordinator has asked a fallback to keep a hint.
     HintAsked,
     HintStored,
-    /// This node has refused a hint, because its hints take as many bytes as they may.
+    /// This node has refused a hint, because its hints have reached their size limit.
     HintsFull,
-    /// This node's hints take this percentage of the bytes that they may take. Reported when it reaches the threshold
-    /// of the alarm, and when it reaches 100.
+    /// The size of this node's hints, as a percentage of the limit. Reported on reaching the alarm threshold, and at 100.
     HintsAlarm(u64),
     /// This node has offered a hint store to its homes.
     HintsOffered,
@@ -37,15 +36,15 @@ pub enum Probe {
     HintStoreDestroyed {
         hints: u64,
     },
-    /// This fallback coordinates a put, because no home is within reach.
+    /// This fallback coordinates a put, because no home is reachable.
     FallbackCoordinated,
     /// A coordinator has sent the joined record to a replica that a read found stale.
     ReadRepair,
-    /// A coordinator has left out a read repair: the key is being repaired already, or too many keys are.
+    /// A coordinator has skipped a read repair, because this key or too many others are already being repaired.
     RepairSpared,
     /// A read asked one replica more than it needed, because one was slow.
     Hedged,
-    /// A replica answered after the client had its answer.
+    /// A replica replied after the client had its response.
     LateAnswer,
     /// A merge has left more siblings than either of the two records had.
     SiblingsJoined,
@@ -53,23 +52,22 @@ pub enum Probe {
     SiblingsMany,
     /// A coordinator has recognised a retry, which keeps the dot of the first attempt.
     RetryAdopted,
-    /// A peer showed dots of this replica's present incarnation that the replica does not remember. So the replica
-    /// has lost something, and takes a new incarnation.
+    /// A peer has dots of this replica's current incarnation that the replica does not remember. So the replica has lost data, and takes a
+    /// new incarnation.
     Tripwire,
     /// Stored or received bytes cannot be read, or failed their checksum.
     Corrupt,
     /// A received or stored stamp was too far ahead, so this node's hybrid clock did not follow it.
     StampAhead,
-    /// This node has noticed that it stood still for a while, so it refuses writes for a moment.
+    /// This node has noticed that it was frozen, so it refuses writes for a moment.
     Thawed,
-    /// This node has refused a request before it began any work, because too many wait already.
+    /// This node has shed a request before starting it, because too many are already waiting.
     Shed,
     /// The disk refused a batch: this store takes no further writes.
     StoreBroken,
     /// A get with a `min` context had to ask further replicas.
     SessionWaited,
-    /// A peer has gone silent: it has not answered a question in time, and this node has heard nothing from it since
-    /// it asked.
+    /// A peer has gone silent: it has not replied to a request in time, and has sent nothing else since.
     PeerSilent,
     /// A peer is much slower than the other peers in its zone, or fails where they do not. From now on this node asks
     /// it last.
@@ -80,9 +78,9 @@ pub enum Probe {
     DiskStalled,
     /// This shard has sent a peer digests of what it has seen.
     DigestsSent,
-    /// This node has durably stored an entry of gossip that was new to it.
+    /// This node has durably stored a new gossip entry.
     NodeFactTaken,
-    /// This node has refused an entry of gossip: it cannot be read, is stamped far ahead, or lacks its proof.
+    /// This node has refused a gossip entry that is unreadable, stamped far ahead, or lacks its proof.
     NodeFactRefused,
     /// A peer had a later entry about this node than the node's own, so the node has published its own again with a
     /// later stamp.
@@ -92,11 +90,11 @@ pub enum Probe {
     /// This node knows two different layouts with this number, which is an alarm. Reported when the second arrives,
     /// and at every start.
     LayoutContradicted(Decree),
-    /// This member has answered a node that proposes a layout.
+    /// This member has voted on a proposed layout.
     Voted,
-    /// Shard 0 has told every shard to use other layouts.
+    /// Shard 0 has sent new layouts to every shard.
     RingInstalled,
-    /// This shard has become a home of one partition more.
+    /// This shard has become a home of another partition.
     HomeCame,
     /// This shard is no longer a home of a partition. It hands over the data that it still has.
     HomeLeft,
@@ -114,32 +112,32 @@ pub enum Probe {
     PullServedByKeys,
     /// This shard has served a pull session by reading the whole partition.
     PullServedByScan,
-    /// A home replica has lost something and begins a new generation.
+    /// A home replica has lost data and starts a new generation.
     Mistrusted,
     /// A home replica has pulled everything from every other home, so its "not found" counts again.
     Refilled,
-    /// Home replicas have lost something, and no other home has a copy, so their "not found" counts again.
+    /// Replicas have lost data, but there is no other home to refill from, so their "not found" counts again.
     NobodyToRefillFrom,
     /// A replica that is being refilled has dropped what its source had already reclaimed.
     Purged,
     /// This shard has read a home partition from beginning to end.
     PartitionScanned,
-    /// A scan has built another hash tree than the one that this shard had kept up to date, so one of the two is wrong.
+    /// A scan has built a Merkle tree that differs from the incrementally updated one, so one of them is wrong.
     TreeMismatch,
-    /// A value that failed its checksum here was replaced by a sound copy of the same write.
+    /// A value that failed its checksum here was replaced with an intact copy of the same write.
     Healed,
     /// A home has replaced an expired value by a tombstone.
     Buried,
-    /// An audit has found two homes' copies of a partition the same, or has made them so.
+    /// An audit has found two replicas of a partition equal, or has made them so.
     AuditVerified,
-    /// An audit has found two homes' copies of a partition different, in a second comparison too.
+    /// An audit has found two replicas of a partition different, even after a recheck.
     AuditDiffered,
     /// An audit has made one key the same at both homes.
     AuditRepaired,
     /// An audit could not read, verify or send one key, and continued with the next.
     AuditSkipped,
-    /// Two homes with equal frontiers disagree about a value that lies below them: one of them has lost the
-    /// value, or got it back, without notice. The homes keep the value.
+    /// Two homes with equal frontiers disagree about a value below that frontier: one of them has silently lost or resurrected it. The
+    /// homes keep the value.
     AuditConflict,
     /// An audit has found different values under one dot, or a value that fails its checksum.
     AuditCorrupt,
@@ -155,7 +153,7 @@ pub enum Probe {
     },
     /// The budget of background work is now this many bytes per second.
     Budget(u64),
-    /// The disk has no room: this store refuses all writes but deletes until it has.
+    /// The disk is full: this store refuses all writes except deletes until there is space again.
     DiskFull,
     DiskHasRoom,
     /// The stored bytes of a row cannot be read. This node refuses the row until it has overwritten the row with what
@@ -166,8 +164,8 @@ pub enum Probe {
     OnlyCopyDamaged,
     /// A damaged row was overwritten: with what all its other homes hold or, if there are none, by a client.
     Mended,
-    /// This node has fetched elements of a large collection from another one, because it did not know the state on which a record
-    /// was built. `whole` is false if they did not all come.
+    /// This node has fetched elements of a large collection from a peer, because it did not know the state on which a record was based.
+    /// `whole` is false if some did not arrive.
     FetchEnded {
         whole: bool,
     },
@@ -175,7 +173,7 @@ pub enum Probe {
     PageDamaged,
     /// A home has deleted a record that held nothing but tombstones, because every home had seen all of it.
     Reclaimed,
-    /// A home has cut a record's clock down to its siblings, because every home had seen all of the clock.
+    /// A home has pruned a record's clock to its siblings' dots, because every home had seen all of it.
     Stripped,
     /// A home has ignored a late copy, whose values were overwritten or reclaimed before.
     StaleIgnored,
@@ -185,9 +183,9 @@ pub enum Probe {
     ClosingWaits,
     /// This node has refused a record with a void write: one that lies outside the final set of its ended incarnation.
     VoidRefused,
-    /// This node has given up a stored record with a void write.
+    /// This node has dropped a stored record with a void write.
     VoidDropped,
-    /// A partition's frontier names more than half of the incarnations that it may name.
+    /// A partition's frontier holds more than half of the maximum number of incarnations.
     FrontierCrowded,
     /// This node's own clock is this many milliseconds ahead of cluster time; negative if it is behind. Shard 0
     /// reports every change of 100 ms or more.
@@ -196,12 +194,11 @@ pub enum Probe {
     ClockOff(i64),
     /// This node's own clock agrees with those of most members again.
     ClockRight,
-    /// A read has found a home that lacks a value of another home, although all homes had seen it. So one of them
-    /// has lost something without notice.
+    /// A read has found that one home lacks a value of another, although all homes had seen it. So one of them has silently lost data.
     Conflict,
     /// A round has run its commands again, because a key did not hold what it had guessed.
     RoundRanAgain,
-    /// Some commands have left their round for one of their own.
+    /// Some commands were split off into a round of their own.
     RoundSplit,
     /// A slow command or script has moved to a thread of its own.
     RoundOnThread,
@@ -209,7 +206,7 @@ pub enum Probe {
     RoundWounded,
     /// An executor has sent a change to another primary, because the first one failed.
     ChangeSentAgain,
-    /// A primary has got a change whose lock was gone, and checks it against all homes.
+    /// A primary has received a change whose lock was gone, and checks it against all homes.
     ChangeFenced,
     /// This node has sent a change of a lost executor's transaction to its primary.
     KeptChangeSent,
@@ -233,11 +230,11 @@ pub enum Work {
     Handoff,
     /// Homes compare what they have seen and pull what they lack, also to refill a copy.
     Exchange,
-    /// Homes build and audit their hash trees, and look for the keys of damaged rows.
+    /// Homes build and audit their Merkle trees, and search for the keys of damaged rows.
     Rebuild,
-    /// No work asks for slices of this kind. A partition that moves to a new home is paced as `Exchange`.
+    /// Unused. A partition that moves to a new home is paced as `Exchange`.
     Transfer,
-    /// Homes remove tombstones and cut clocks that every home has seen, and replace expired values.
+    /// Homes reclaim tombstones, prune clocks, and replace expired values.
     Reclaim,
     /// Homes reread all their rows.
     Scrub,

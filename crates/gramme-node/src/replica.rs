@@ -1,19 +1,19 @@
 //! The replica of one partition on one node. All code that changes a replica's durable state is in this folder.
 //!
 //! ```text
-//! put       names and stores a write that this replica coordinates (`sent`: what the other homes get of it)
-//! announcements  sends the keyspace notifications of such a write
-//! merge     joins a record that another node sent
-//! take_over stores such a record without a join, if it is built on the one that is here
-//! seen      keeps the clock of all writes that were merged here
-//! refill    keeps the state of a home's copy, and refills the copy after a loss
-//! members   remembers what the other homes have reported as durably seen
-//! reclaim   keeps the frontier, and removes the dead records below it
-//! due       keeps the list of records that may go some day (`timers`: those that expire soon)
-//! ended     keeps the final sets of writes of incarnations that no process uses any more
-//! trees     keeps the hash trees of a shard's partitions (`watched`: one of them)
-//! hints     keeps the hint stores of a shard (`hint_store`: one of them)
-//! load      opens a home when the process starts
+//! put            assigns a dot to a write that this replica coordinates, and stores it (`sent`: what the other homes get)
+//! announcements  publishes the keyspace notifications of such a write
+//! merge          joins a record from another node
+//! take_over      stores such a record without a join, if it is based on the local one
+//! seen           the seen clock: all writes that were merged here
+//! refill         the replica's data state, and refills after data loss
+//! members        what the other homes have reported as durably seen
+//! reclaim        the frontier, and the removal of dead records below it
+//! due            the reclaim queue (`timers`: the values that expire soon)
+//! ended          the final write sets of dead incarnations
+//! trees          the Merkle trees of a shard's partitions (`watched`: one of them)
+//! hints          the hint stores of a shard (`hint_store`: one of them)
+//! load           opens a home's replica at startup
 //! ```
 //!
 //! A *home* keeps data; a *fallback* keeps hints, in separate rows, under a separate incarnation, and never among home
@@ -72,7 +72,7 @@ use reclaim::Reclaim;
 use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::rc::Rc;
 
-/// What a replica keeps.
+/// Whether a replica holds a home's data or a fallback's hints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Home,
@@ -87,7 +87,7 @@ pub(crate) struct Shared {
     pub(crate) store: Rc<Store>,
     pub(crate) hlc: Rc<RefCell<Hlc>>,
     pub(crate) ended: Rc<EndedByPartition>,
-    /// The time between the expiry of a value and the first look at it, in milliseconds.
+    /// The delay between a value's expiry and its first reclaim check, in milliseconds.
     pub(crate) expiry_after_ms: u64,
 }
 
@@ -114,7 +114,7 @@ pub(crate) struct Replica {
     ended: Rc<EndedIncarnations>,
     /// For a fallback: how many hints it stores, how many bytes they take, and how often they have changed.
     usage: Cell<HintUsage>,
-    /// The shard's hash trees. Only homes have them.
+    /// The shard's Merkle trees. Only homes have them.
     trees: OnceCell<Rc<Trees>>,
 }
 
@@ -129,9 +129,8 @@ pub(crate) struct Found {
 }
 
 impl Replica {
-    /// Creates a fallback without hints, and adds the row of its new incarnation to the batch being filled. A
-    /// fallback's seen clock is only in memory. After a restart, [`Replica::remember`] rebuilds it from the hints on
-    /// the disk.
+    /// Creates a fallback without hints, and adds the row of its new incarnation to the current batch. A fallback's seen clock is only in
+    /// memory: after a restart, [`Replica::load_hint`] rebuilds it from the stored hints.
     pub(crate) fn fallback(shared: &Shared, partition: PartitionId) -> Result<Replica, EngineError> {
         let replica = Replica::blank(shared, partition, Role::Fallback);
         replica.renew()?;
@@ -182,7 +181,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The incarnation under which this replica names its writes.
+    /// The incarnation in the dots that this replica assigns.
     pub(crate) fn incarnation(&self) -> Incarnation {
         self.incarnation.get()
     }
@@ -211,14 +210,13 @@ impl Replica {
         self.store.durable(&self.row(key)).await
     }
 
-    /// Whether the latest record of a key is in memory, and is this one.
+    /// Whether the latest record of a key is cached and equals `record`.
     pub(crate) fn has(&self, key: &Key, record: &Record) -> bool {
         self.store.at_hand(&self.row(key)).is_some_and(|stored| stored.record() == record)
     }
 
-    /// Adds a changed record to the batch being filled, with the rows of the seen clock that changed with it. Every
-    /// change of a home's record goes through this function or [`Replica::remove`], which also change the partition's
-    /// hash tree.
+    /// Adds a changed record to the current batch, with the rows of the seen clock that changed with it. Every change to a home's record
+    /// goes through this function or [`Replica::remove`], which also update the partition's Merkle tree.
     pub(crate) fn append(
         &self,
         row: Bytes,
@@ -245,7 +243,7 @@ impl Replica {
         Ok(batch)
     }
 
-    /// Adds the removal of a home's record to the batch being filled; see [`Replica::append`].
+    /// Adds the removal of a home's record to the current batch; see [`Replica::append`].
     pub(crate) fn remove(
         &self,
         row: Bytes,
@@ -256,8 +254,7 @@ impl Replica {
         self.store.remove(row, others)
     }
 
-    /// Updates the hash tree and the list of records that may go for a changed record. Returns the rows that belong in
-    /// the same batch.
+    /// Updates the Merkle tree and the reclaim queue for a changed record. Returns the rows that belong in the same batch.
     fn beside(
         &self,
         row: &Bytes,
@@ -265,8 +262,7 @@ impl Replica {
         after: &Record,
         changed: impl IntoIterator<Item = Incarnation>,
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, EngineError> {
-        // Checks the store before anything changes: if the store refused the record later, the hash tree would already
-        // count it.
+        // Checked first: if the store refused the record later, the Merkle tree would already count it.
         self.store.check()?;
         if before.record().siblings().len() > 1 || after.siblings().len() > 1 {
             self.store.conflicts().note(row, after);
@@ -303,16 +299,14 @@ impl Replica {
         Ok(Rc::new(StoredRecord::default()))
     }
 
-    /// Connects a home to the shard's hash trees, which it then updates with each change. Must be called before the
-    /// home changes any record.
+    /// Attaches the shard's Merkle trees, which the home then updates on every change. Must be called before it changes any record.
     pub(crate) fn watched_by(&self, trees: Rc<Trees>) {
         // `set` cannot fail: this is called once for each replica, when it is opened.
         let _ = self.trees.set(trees);
     }
 
-    /// Reads a page of records in order of key. If the page has rows that are not yet durable, waits until they are, so
-    /// that no reader sees a state that a crash could undo. Leaves out rows that cannot be read, and then sets
-    /// [`Found::whole`] to `false`.
+    /// Reads a page of records in key order. Waits until its rows are durable, so that no reader sees a state that a crash could undo.
+    /// Skips unreadable rows, and then clears [`RecordPage::is_intact`].
     pub(crate) async fn scan(&self, mut scan: Scan) -> Result<Found, EngineError> {
         let mut found = Found { rows: Vec::new(), more: true, whole: true };
         // Continues with the next page if this one has nothing to return: the caller needs a last key to continue from.

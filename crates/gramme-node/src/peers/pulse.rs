@@ -1,18 +1,16 @@
-//! Notices that this node was frozen. When an event loop was stopped (SIGSTOP, a suspended machine, a long stall) and
-//! runs again, it finds old writes in its sockets, whose clients have long since written elsewhere. If the node took
-//! these writes, they would replace newer acknowledged ones. So it refuses writes for a moment after such a gap.
+//! Detects that this node was frozen. When an event loop resumes after SIGSTOP, a suspend or a long stall, its sockets hold old writes
+//! whose clients have long since written elsewhere. Applying them would overwrite newer acknowledged writes, so the node refuses writes for
+//! a moment after such a gap.
 //!
-//! A fixed time alone is not enough, because on a busy machine the loop may reach the last old write much later. So
-//! the node also waits until the loop's own timer has fired a few times. The loop polls tasks that were ready before
-//! a timer fired before it polls the task that waits for the timer, so it has taken up the old writes by then.
+//! A fixed delay is not enough, because a busy machine may reach the last old write much later. So the node also waits until the loop's own
+//! timer has fired a few times. The loop polls tasks that were already ready before it polls the timer's task, so by then it has picked up
+//! the old writes.
 //!
-//! If the loop had begun a write before it noticed the gap, the node refuses that write, however much later its
-//! turn comes.
+//! A write that was picked up before the gap was noticed is always refused, however much later it is processed.
 //!
-//! On an overloaded machine such gaps are frequent, and the loop comes round slowly after each. So the node takes a
-//! write at once if it was surely sent after the gap. A client's was, if its connection had been found empty since: see
-//! [`Came::from_client`]. A peer's was, if the peer had by then answered a question that was asked since: see
-//! [`Transit::sent_after`](super::Transit::sent_after).
+//! On an overloaded machine gaps are frequent and the timer is slow, so a write is accepted immediately if it was certainly sent after the
+//! gap. For a client, that means that its socket has been drained since: see [`Arrival::from_client`]. For a peer, it means that the peer
+//! has replied to a request sent since: see [`Transit::sent_after`](super::Transit::sent_after).
 
 use crate::env::Mono;
 use gramme_core::limits::{FREEZE_MS, THAW_MS, THAW_ROUNDS};
@@ -21,15 +19,15 @@ use std::time::Duration;
 /// When a write reached this node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Came {
-    /// When the event loop took the write up.
+    /// When the event loop picked up the write.
     pub(crate) at: Mono,
-    /// A time after which the write was surely sent; zero if no such time is known.
+    /// A lower bound on when the write was sent; zero if none is known.
     pub(crate) sent_after: Mono,
 }
 
 impl Came {
-    /// A client's write, which was taken up at `at`. Its connection was last found empty at `emptied`. The network may
-    /// hold a write back for a moment, so it may have been sent a little earlier.
+    /// A client's write that was picked up at `at`, from a socket that was last drained at `emptied`. Allows for a short network delay,
+    /// since the write may have been sent a little earlier.
     pub(crate) fn from_client(at: Mono, emptied: Option<Mono>) -> Came {
         Came { at, sent_after: emptied.unwrap_or_default() - Duration::from_millis(THAW_MS) }
     }
@@ -40,7 +38,7 @@ impl Came {
     }
 }
 
-/// The heartbeat of one shard's event loop. Callers pass the present time in.
+/// The heartbeat of one shard's event loop. Callers pass in the current time.
 #[derive(Debug)]
 pub(crate) struct Pulse {
     last: Mono,
@@ -55,7 +53,7 @@ impl Pulse {
         Pulse { last: now, thawed: None, rounds: 0 }
     }
 
-    /// Notes that the loop is running. Returns whether it had stood still.
+    /// Records that the loop is running. Returns whether it had stalled.
     pub(crate) fn beat(&mut self, now: Mono) -> bool {
         let stopped = now.since(self.last) > Duration::from_millis(FREEZE_MS);
         if stopped {
@@ -65,7 +63,7 @@ impl Pulse {
         stopped
     }
 
-    /// Notes that the loop had stood still, and is running again.
+    /// Records that the loop has resumed after a stall.
     pub(crate) fn thaw(&mut self, now: Mono) {
         self.thawed = Some(now);
         self.rounds = 0;
@@ -119,7 +117,7 @@ mod tests {
         assert!(!pulse.refuses(Came::from_here(later), later));
         assert!(
             pulse.refuses(Came::from_here(thawed), later),
-            "what was begun before it is refused for good"
+            "a write picked up before the thaw is always refused"
         );
     }
 
@@ -137,7 +135,7 @@ mod tests {
         }
         assert!(!pulse.refuses(came(17_000), at(17_000)));
     }
-    /// An overloaded node called itself frozen once a second, and then refused everything for another second.
+    /// Otherwise an overloaded node that stalls once a second would refuse all writes.
     #[test]
     fn a_write_is_taken_at_once_if_its_connection_was_found_empty_after_the_gap() {
         let mut pulse = Pulse::new(at(0));

@@ -1,7 +1,7 @@
-//! Which connected peers a shard goes on without, when it chooses primaries and ends locks.
+//! Decides which peers a shard treats as unreachable when it chooses primaries and releases locks.
 //!
-//! This verdict is slower than the detector's, because a wrong one gives a partition two primaries. A peer is lost once it has left
-//! pings unanswered for [`SILENCE_MS`]. Only time in which this shard was running counts, so its own stall blames nobody.
+//! This verdict is slower than the failure detector's, because a wrong one gives a partition two primaries. A peer is lost once it has
+//! ignored pings for [`SILENCE_MS`]. Only time in which this shard was running counts, so its own stalls are not blamed on a peer.
 
 use crate::env::Mono;
 use gramme_core::NodeId;
@@ -9,18 +9,18 @@ use gramme_core::limits::SILENCE_MS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Callers pass the present time in.
+/// The reachability of all peers. Callers pass in the current time.
 #[derive(Debug, Default)]
 pub(crate) struct Reach {
-    /// The peers that owe an answer to a ping, each with how long it has been silent.
+    /// The peers with an unanswered ping, and how long each has been silent.
     probed: BTreeMap<NodeId, Duration>,
     silent: BTreeSet<NodeId>,
-    /// The peers that are silent or disconnected, each with the time by which their last messages have had their effect.
+    /// The silent or disconnected peers, and the time by which their last messages will have taken effect.
     settles_at: BTreeMap<NodeId, Mono>,
-    /// The peers whose processes have ended.
+    /// The peers whose processes have exited.
     stopped: BTreeSet<NodeId>,
     busy_until: Mono,
-    /// Until then a peer that has not been connected yet may be about to be, since this shard has just started.
+    /// The end of the grace period after startup, in which peers may still be connecting.
     meets_until: Mono,
 }
 
@@ -48,7 +48,7 @@ impl Reach {
         self.probed.get(&peer).copied().unwrap_or_default()
     }
 
-    /// Notes a reply of a peer, to whatever question. Returns whether the peer had been lost.
+    /// Records any reply from a peer. Returns whether the peer had been lost.
     pub(crate) fn replied(&mut self, peer: NodeId) -> bool {
         self.probed.remove(&peer);
         self.silent.remove(&peer)
@@ -63,7 +63,7 @@ impl Reach {
         self.probed.iter().filter(|(_, silent)| **silent >= SILENCE).map(|(peer, _)| *peer).collect()
     }
 
-    /// Gives up a peer that is still connected.
+    /// Marks a peer as lost although it is still connected.
     pub(crate) fn went_silent(&mut self, peer: NodeId, now: Mono) {
         self.probed.remove(&peer);
         self.silent.insert(peer);
@@ -81,7 +81,7 @@ impl Reach {
         self.settles_at.remove(&peer);
     }
 
-    /// Notes that a peer's process has ended. Returns whether that is news.
+    /// Records that a peer's process has exited. Returns `false` if that was already known.
     pub(crate) fn stopped(&mut self, peer: NodeId, now: Mono) -> bool {
         let is_news = self.stopped.insert(peer);
         if is_news {
@@ -95,12 +95,12 @@ impl Reach {
         self.stopped.contains(&peer)
     }
 
-    /// Whether this shard has had the time to send again what a lost peer has left unfinished, or to meet a new one.
+    /// Whether there has been enough time to resend what a lost peer left unfinished, or for a new peer to connect.
     pub(crate) fn has_settled(&self, peer: NodeId, now: Mono) -> bool {
         now >= *self.settles_at.get(&peer).unwrap_or(&self.meets_until)
     }
 
-    /// Counts no silence until then, because a large command keeps nodes busy.
+    /// Suspends the counting of silence until `until`, because a large command is keeping nodes busy.
     pub(crate) fn be_patient(&mut self, until: Mono) {
         self.busy_until = self.busy_until.max(until);
     }
@@ -111,7 +111,7 @@ impl Reach {
 }
 
 const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
-/// The time within which a node dials a peer again, and so learns whether its process has ended.
+/// The time within which a node redials a peer, and so learns whether its process has exited.
 pub(crate) const REDIAL: Duration = Duration::from_millis(80);
 const RESEND: Duration = Duration::from_millis(10);
 

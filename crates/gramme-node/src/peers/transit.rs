@@ -1,19 +1,17 @@
-//! Measures how long a message waited on its way, and shortens its remaining time by as much. Peers' clocks are not
-//! comparable. But along one connection, the least difference between the time of receipt and the time of sending
-//! belongs to a message that did not wait. What another message took beyond that, it spent in queues.
+//! Estimates a message's queueing delay, and subtracts it from the message's remaining time. The clocks of two nodes are not comparable.
+//! But on one connection, the smallest *offset* (receive time minus send time) belongs to a message that was not queued, and any excess
+//! over that is queueing delay.
 //!
-//! A clock that a time service corrects slowly runs up to a twelfth too fast or too slow for minutes, so the least
-//! difference moves. An answer shows where the least difference is now: below the answer's own difference by no more
-//! than the round trip took. A queue on the way makes the round trip long, so this node never takes a queue for a
-//! clock that has moved.
+//! While a time service slews a clock, it can run up to a twelfth too fast or too slow for minutes, so the minimum offset moves. Each reply
+//! bounds the current minimum, which lies at most one round trip below the reply's own offset. Queueing lengthens the round trip too, so it
+//! is never mistaken for clock drift.
 //!
-//! If a difference falls by half a second, this node's own clock has stood still: its virtual machine was paused, and
-//! none of its own clocks shows it. Before the first answer, the node compares with the first message. That message
-//! may itself have waited, so such a fall does not prove a pause, and does not show its length.
+//! If the offset drops by half a second, this node's own clock has stopped: its virtual machine was paused, which none of its own clocks
+//! shows. Until the first reply, the baseline is the first message. That message may itself have been queued, so a drop then proves neither
+//! a pause nor its length.
 //!
-//! If the least difference grows by half a second, the peer's clock has stood still. The peer may not know it yet,
-//! and may pass on what waited in its sockets. So its messages count as late until it answers a question that this
-//! node asked after noticing the pause.
+//! If the minimum offset grows by half a second, the peer's clock has stopped. The peer may not know that yet, and may forward old requests
+//! from its sockets. So its messages count as late until it replies to a request that this node sent after noticing the pause.
 
 use crate::env::Mono;
 use gramme_core::NodeId;
@@ -30,27 +28,25 @@ pub(crate) struct Transit {
 #[derive(Clone, Copy, Debug)]
 struct Way {
     connection: u64,
-    /// The first message's time of receipt minus its time of sending.
+    /// The offset of the first message.
     first: i128,
-    /// The least such difference of all messages.
+    /// The smallest offset of all messages.
     least: i128,
-    /// The least difference when the peer last answered a question, and by how much that value may be too great: at
-    /// most by the time that a slow answer took.
+    /// The minimum offset as of the peer's last reply, and how much too large it may be: the round trip time, if the reply was slow.
     measured: Option<(i128, i128)>,
-    /// When this node noticed that the peer's clock had stood still; `None` again once the peer must know it too.
+    /// When this node noticed that the peer's clock had stopped. Cleared once the peer must know it too.
     doubted: Option<Mono>,
-    /// The time by the peer's clock from which on it knew of its pause, and the least difference that applies to
-    /// messages sent before.
+    /// When the peer learned of its pause, by its own clock, and the minimum offset for messages sent before that.
     earlier: Option<(u64, i128)>,
     /// When this node last heard from the peer.
     at: Mono,
-    /// When this node asked the last question that the peer has answered on this connection.
+    /// The send time of the latest request that the peer has replied to on this connection.
     asked: Mono,
 }
 
 impl Transit {
-    /// Takes the time at which a peer sent a message. If this shows that the clock of this node has stood still,
-    /// returns for how many nanoseconds; 0 if it may have stood still for an unknown time.
+    /// Records a message's send time. If it shows that this node's clock has stopped, returns the length of the pause in nanoseconds, or 0
+    /// for a possible pause of unknown length.
     pub(crate) fn heard(&mut self, from: NodeId, connection: u64, sent_ns: u64, now: Mono) -> Option<u64> {
         let difference = difference(sent_ns, now);
         let (measured, doubted, earlier) = (None, None, None);
@@ -80,8 +76,8 @@ impl Transit {
             way.first = difference;
             return Some(0);
         }
-        // Moves what was measured of every peer by this pause. So the node reports the pause once, although each peer's
-        // messages show it, and measures the next one from here.
+        // Shifts the measurements of all peers by the pause. So it is reported only once, although every peer's messages show it, and the
+        // next pause is measured from here.
         for way in self.ways.values_mut() {
             way.first -= lost;
             way.measured = way.measured.map(|(least, excess)| (least - lost, excess));
@@ -89,8 +85,8 @@ impl Transit {
         u64::try_from(lost).ok()
     }
 
-    /// Takes the message that was just heard, which answers a question that this node asked `took_ns` ago.
-    /// Returns whether the peer has stood still, so that the caller should ask it again.
+    /// Records that the message just heard is a reply, with a round trip of `took_ns`. Returns `true` on noticing that the peer was paused,
+    /// in which case the caller should send it another request.
     pub(crate) fn answered(&mut self, from: NodeId, sent_ns: u64, took_ns: u64, now: Mono) -> bool {
         let Some(way) = self.ways.get_mut(&from) else { return false };
         let least = difference(sent_ns, now) - i128::from(took_ns);
@@ -113,8 +109,8 @@ impl Transit {
         false
     }
 
-    /// Returns a time after which the peer has surely sent the message that was just heard. Messages keep their order
-    /// on a connection, so whatever comes after an answer was sent after the question.
+    /// Returns a lower bound on when the peer sent the message just heard. A connection keeps messages in order, so anything that follows a
+    /// reply was sent after its request.
     pub(crate) fn sent_after(&self, from: NodeId) -> Mono {
         self.ways.get(&from).map_or(Mono(0), |way| way.asked)
     }
@@ -135,8 +131,7 @@ fn difference(sent_ns: u64, now: Mono) -> i128 {
     i128::from(now.0) - i128::from(sent_ns)
 }
 
-/// Two working clocks drift apart by less than one part in this many. So the least difference may grow this fast,
-/// even while no answers arrive.
+/// Two working clocks drift apart by less than one part in this many. The minimum offset may grow at that rate even without replies.
 const DRIFT: u64 = 5_000;
 
 #[cfg(test)]
@@ -158,7 +153,7 @@ mod tests {
         assert_eq!(first, Mono(105 * MS), "the first message sets the measure");
         let queued = deadline(&mut transit, 1, MS, 100_000, 66 * MS);
         let drift = 61 * MS / 5_000;
-        assert_eq!(queued, Mono(106 * MS + drift), "sixty milliseconds in a queue are sixty less to live");
+        assert_eq!(queued, Mono(106 * MS + drift), "60 ms of queueing leave 60 ms less");
     }
 
     #[test]
@@ -168,7 +163,7 @@ mod tests {
         let mut now = 0;
         for _ in 0..1_000 {
             now += hour;
-            // This clock gains fifty millionths on the peer's.
+            // This clock is 50 ppm faster than the peer's.
             let sent_ns = now - now / 20_000;
             assert_eq!(deadline(&mut transit, 1, sent_ns, 1_000, now), Mono(now + MS));
         }
@@ -177,8 +172,7 @@ mod tests {
         assert_eq!(late, Mono(now + hour), "its second is long over");
     }
 
-    /// While a time service corrects a clock at a twelfth of its speed, a node must not take its peers' requests
-    /// for late.
+    /// While a time service slews a clock by a twelfth, a node must not treat its peers' requests as late.
     #[test]
     fn a_clock_that_is_corrected_slowly_makes_nobody_late_either_way() {
         for slower in [true, false] {
@@ -211,7 +205,7 @@ mod tests {
         let mut transit = Transit::default();
         assert_eq!(transit.heard(PEER, 1, 0, Mono(MS)), None);
         transit.answered(PEER, 0, MS, Mono(MS));
-        // First come messages that waited through the pause: each shows a smaller difference than the one before.
+        // First come messages that were queued during the pause, each with a smaller offset than the one before.
         assert_eq!(transit.heard(PEER, 1, 300 * MS, Mono(2 * MS)), None);
         assert_eq!(transit.heard(PEER, 1, 4_000 * MS, Mono(2 * MS)), Some(3_999 * MS));
         assert_eq!(transit.heard(PEER, 1, 4_001 * MS, Mono(3 * MS)), None, "once is enough");
@@ -230,8 +224,7 @@ mod tests {
         assert_eq!(told, [Some(2_000 * MS), None, None]);
     }
 
-    /// A machine that is paused twice in a second must notice both pauses. Otherwise it passes on old messages that
-    /// waited.
+    /// A machine that is paused twice in a second must notice both pauses, or it would forward old messages.
     #[test]
     fn a_clock_that_stands_still_again_at_once_is_noticed_again() {
         let mut transit = Transit::default();
@@ -241,19 +234,18 @@ mod tests {
         assert_eq!(transit.heard(PEER, 1, 4_002 * MS, Mono(3 * MS)), Some(2_000 * MS));
     }
 
-    /// A node that is paused right after its start must notice the pause. Otherwise it passes on old messages that
-    /// waited.
+    /// A node that is paused right after startup must notice the pause, or it would forward old messages.
     #[test]
     fn a_clock_that_stands_still_before_any_answer_has_come_is_noticed() {
         let mut transit = Transit::default();
         assert_eq!(transit.heard(PEER, 1, 0, Mono(MS)), None);
-        // Messages that waited through the pause show a smaller difference each time.
+        // Messages that were queued during the pause have ever smaller offsets.
         assert_eq!(transit.heard(PEER, 1, 400 * MS, Mono(2 * MS)), None);
         assert_eq!(transit.heard(PEER, 1, 800 * MS, Mono(2 * MS)), Some(0));
         assert_eq!(transit.heard(PEER, 1, 801 * MS, Mono(3 * MS)), None);
     }
 
-    /// On a slow network every answer takes long, and a paused machine must notice its pause there too.
+    /// A paused machine must notice its pause even on a slow network, where every reply takes long.
     #[test]
     fn slow_answers_still_tell_that_this_clock_stood_still_for_longer_than_they_took() {
         let mut transit = Transit::default();
@@ -267,14 +259,13 @@ mod tests {
         assert_eq!(transit.heard(PEER, 1, 3_402 * MS, Mono(402 * MS)), Some(3_400 * MS));
     }
 
-    /// Otherwise a paused machine could pass on a write that had waited for a second, and the write would get a
-    /// new stamp.
+    /// Otherwise a paused machine could forward a write that had waited for a second, and the write would get a new stamp.
     #[test]
     fn what_a_peer_that_stood_still_sends_is_late_until_it_must_know() {
         let mut transit = Transit::default();
         deadline(&mut transit, 1, 0, 0, MS);
         assert!(!transit.answered(PEER, 0, MS, Mono(MS)));
-        // The peer stood still for three seconds, and then answers a question that it was asked meanwhile.
+        // The peer is paused for three seconds, and then replies to a request sent in the meantime.
         let now = 3_100 * MS;
         assert_eq!(transit.heard(PEER, 1, 100 * MS, Mono(now)), None);
         assert!(transit.answered(PEER, 100 * MS, 80 * MS, Mono(now)), "it has to be asked again");

@@ -1,6 +1,6 @@
 //! Keyspace notifications about the writes that a replica coordinates (`docs/notifications.md`).
 //!
-//! A write takes its place in its key's line when it is stored. Its events leave when it has ended, and all before it have.
+//! A write joins its key's queue when it is stored. Its events are published once it and all earlier writes of the key have finished.
 
 use crate::env::Env;
 use crate::replica::Replica;
@@ -20,14 +20,14 @@ pub(super) struct Lines(RefCell<BTreeMap<Key, Line>>);
 
 #[derive(Default)]
 struct Line {
-    /// How many writes have left the line.
+    /// How many writes have left the queue.
     sent: usize,
-    /// The events of the others, in order; `None` while a write is under way.
+    /// The events of the remaining writes, in order; `None` while a write is in flight.
     waiting: VecDeque<Option<Vec<Event>>>,
 }
 
-/// The events of a write that is under way. Dropping this sends them: a write that is stored here takes effect, also if its client
-/// has gone or too few nodes have answered.
+/// The events of a write in flight. They are published on drop, because a write that is stored here takes effect even if its client has
+/// gone or too few nodes have replied.
 pub(crate) struct Announcement {
     env: Env,
     lines: Rc<Lines>,
@@ -62,7 +62,7 @@ impl Drop for Announcement {
 }
 
 impl Replica {
-    /// Returns the wanted events of a put that turns one record into the other.
+    /// Returns the enabled events for a put that turns `before` into `after`.
     pub(super) fn events_of(
         &self,
         put: &Put,
@@ -88,7 +88,7 @@ impl Replica {
         events
     }
 
-    /// Lines up the events of a write that has just been stored.
+    /// Queues the events of a write that has just been stored.
     pub(super) fn announce(&self, key: &Key, events: Vec<Event>) -> Option<Box<Announcement>> {
         if events.is_empty() {
             return None;

@@ -1,16 +1,15 @@
-//! A home's list of the records that it may let go some day, in the order in which it should look at them: tombstones,
-//! and values that expire (`docs/protocol.md#deletes`).
+//! The reclaim queue: a home's tombstones and expiring values, ordered by when they should be checked for removal
+//! (`docs/protocol.md#deletes`).
 //!
-//! Each entry is a small row of its own that names a time and a key. It is stored in the same batch as the record. If a
-//! record changes later, its entry stays as it is: the home looks at the record at the time of the entry, and then
-//! removes the entry, or replaces it by a later one. So a session that is touched every minute costs no entry a minute.
+//! Each entry is a small row with a time and a key, stored in the same batch as the record. Later changes to the record leave the entry
+//! alone. When the entry is due, the home checks the record, and removes or reschedules the entry. So a session whose TTL is renewed every
+//! minute does not cost a new entry every minute.
 //!
-//! Invariant: every record that holds only tombstones, or a value that expires, has an entry whose time is no later
-//! than the time at which the home should look at the record. It may have more entries.
+//! Invariant: every record that holds only tombstones, or an expiring value, has at least one entry that is due no later than the record
+//! should be checked.
 //!
-//! A program that does not know the list may have changed the directory. So the list also names the home's last
-//! incarnation. If the home had another one since, the list counts as lost, and the home makes it anew from its
-//! records.
+//! A release without the queue may have changed the directory. To detect that, the queue stores the home's last incarnation. If the home
+//! has had another one since, the queue is rebuilt from the records.
 
 use crate::env::Mono;
 use crate::store::rows::{self, KIND_DUE};
@@ -22,32 +21,31 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A home's list; see the module.
+/// The in-memory state of a home's reclaim queue. An entry is *deferred* if it was checked but cannot be removed yet.
 pub(crate) struct Due {
-    /// The time between the expiry of a value and the first look at it, in milliseconds.
+    /// The delay between a value's expiry and its first check, in milliseconds.
     pub(super) expiry_after_ms: u64,
     /// Whether every record that needs an entry has one.
     is_whole: Cell<bool>,
-    /// No entry that the home has not looked at has an earlier time, in seconds since 1970.
+    /// A lower bound on the time of all unchecked entries, in seconds since 1970.
     next_s: Cell<u32>,
-    /// The latest time of the entries that the home has looked at.
+    /// The time up to which entries have been checked.
     looked_s: Cell<u32>,
-    /// The entries up to this row are gone.
+    /// The entries up to this row have been removed.
     gone: RefCell<Option<Bytes>>,
-    /// The last entry that the home has looked at.
+    /// The last entry that was checked.
     looked: RefCell<Option<Bytes>>,
-    /// Whether the next round must look again at the entries that were left.
+    /// Whether the next round must recheck the deferred entries.
     again: Cell<bool>,
-    /// When the home looks again at the entries that were left, whatever has happened.
+    /// When the deferred entries are rechecked at the latest.
     again_at: Cell<Mono>,
-    /// The writes that the frontier must cover before an entry that was left can go: for each incarnation the first.
+    /// For each incarnation, the first write that the frontier must cover before a deferred entry can be removed.
     waits_for: RefCell<BTreeMap<Incarnation, u64>>,
     /// The incarnations in `waits_for` at the end of the last round.
     waited_for: RefCell<Vec<Incarnation>>,
-    /// The number of tombstones that the home has left since it last looked at all of them, and in the round before
-    /// that.
+    /// The number of deferred tombstones: counted since the last full recheck, and as of the end of the last round.
     tombstones: Cell<(u64, u64)>,
-    /// Whether the home has left an entry since it last looked at all of them.
+    /// Whether an entry was deferred since the last full recheck.
     has_left: Cell<bool>,
 }
 
@@ -74,13 +72,11 @@ impl Due {
         self.is_whole.get()
     }
 
-    /// Notes whether the list is whole.
     pub(super) fn set_whole(&self, is_whole: bool) {
         self.is_whole.set(is_whole);
     }
 
-    /// Returns the row that says that the list is whole and goes on with this incarnation, or `None` if it is not
-    /// whole.
+    /// Returns the row that marks the queue as complete under this incarnation, or `None` if it is incomplete.
     pub(super) fn bookmark(
         &self,
         partition: PartitionId,
@@ -90,8 +86,8 @@ impl Due {
         self.is_whole().then(|| (row(), rows::encode_bookmark(incarnation)))
     }
 
-    /// Returns when the home should look at a record, in seconds since 1970, or `None` if nothing in it can go. A
-    /// record of tombstones is to be looked at as soon as possible: at 0.
+    /// Returns when a record should be checked, in seconds since 1970, or `None` if nothing in it can be removed. Returns 0, meaning as
+    /// soon as possible, if it has only tombstones.
     pub(super) fn look_s(&self, record: &Record) -> Option<u32> {
         if reclaim::is_dead(record, 0) {
             return Some(0);
@@ -99,14 +95,14 @@ impl Due {
         self.look_s_at(record.expires_ms()?)
     }
 
-    /// Returns when the home should look at a value that expires at this time.
+    /// Returns when a value with this expiry time should be checked.
     pub(super) fn look_s_at(&self, expires_ms: u64) -> Option<u32> {
         let at_ms = expires_ms.saturating_add(self.expiry_after_ms);
         Some(u32::try_from(at_ms.div_ceil(1000)).unwrap_or(u32::MAX))
     }
 
-    /// Returns the entry that a changed record needs, if the entries of the record before the change do not serve.
-    /// `before_s` and `look_s` say when the home should look at the record, before the change and now.
+    /// Returns a new entry for a changed record, unless its existing entries are early enough. `before_s` and `due_s` are the record's due
+    /// times before and after the change.
     pub(super) fn entry(
         &self,
         partition: PartitionId,
@@ -118,7 +114,7 @@ impl Due {
         if before_s.is_some_and(|before_s| before_s <= look_s) {
             return None;
         }
-        // All homes have hardly seen a delete sooner.
+        // All homes are unlikely to have seen a delete any sooner.
         let soon_s = (now_ms + RECLAIM_FIRST_LOOK_MS) / 1000;
         Some(self.enter(partition, key, if look_s == 0 { soon_s as u32 } else { look_s }))
     }
@@ -127,7 +123,7 @@ impl Due {
     pub(super) fn enter(&self, partition: PartitionId, key: &Bytes, at_s: u32) -> (Bytes, Bytes) {
         self.next_s.set(self.next_s.get().min(at_s));
         if at_s <= self.looked_s.get() {
-            // The home has already looked at later entries.
+            // Later entries have already been checked.
             let before = rows::row(partition.0, KIND_DUE, &at_s.to_be_bytes());
             let mut gone = self.gone.borrow_mut();
             *gone = gone.take().map(|gone| gone.min(before));
@@ -136,13 +132,13 @@ impl Due {
         (rows::due_row(partition, at_s, key), Bytes::new())
     }
 
-    /// Whether the home should look at some entry at this time.
+    /// Whether any entry may need a check now.
     pub(crate) fn has_some(&self, now_s: u32) -> bool {
         self.again.get() || self.has_left.get() || self.next_s.get() <= now_s
     }
 
-    /// Begins a round. Returns the row after which the home must look at the entries up to the time `now_s`, or `None`
-    /// if there is nothing to look at.
+    /// Starts a round, which checks the entries up to the time `now_s`. Returns the row after which to start, or `None` if there is nothing
+    /// to check.
     pub(crate) fn begin(&self, now: Mono, now_s: u32, frontier: &Frontier) -> Option<Option<Bytes>> {
         let covers = |(incarnation, n): (&Incarnation, &u64)| frontier.base(*incarnation) >= *n;
         let may_go = self.waits_for.borrow().iter().any(covers);
@@ -164,14 +160,14 @@ impl Due {
         Some(self.looked.borrow().clone())
     }
 
-    /// Ends a round. `next_s` is the time of the first entry that the home has not looked at.
+    /// Ends a round. `next_s` is the time of the first unchecked entry.
     pub(crate) fn end(&self, next_s: u32) {
         self.next_s.set(self.next_s.get().min(next_s));
         self.tombstones.set((self.tombstones.get().0, self.tombstones.get().0));
         *self.waited_for.borrow_mut() = self.waits_for.borrow().keys().copied().take(SURVEY_MAX).collect();
     }
 
-    /// Notes that the home has looked at an entry, which is gone.
+    /// Records that an entry was checked and removed.
     pub(super) fn went(&self, entry: &Bytes) {
         *self.looked.borrow_mut() = Some(entry.clone());
         // If an earlier entry was added during this round, the next round begins there.
@@ -180,7 +176,7 @@ impl Due {
         }
     }
 
-    /// Notes that the home has left an entry, because of these runs of the record's clock beyond the frontier.
+    /// Records that an entry was deferred, because these intervals of the record's clock lie beyond the frontier.
     pub(super) fn left(&self, entry: &Bytes, is_tombstone: bool, beyond: impl Iterator<Item = Interval>) {
         let (left, before) = self.tombstones.get();
         self.tombstones.set((left + u64::from(is_tombstone), before));
@@ -197,12 +193,12 @@ impl Due {
         self.tombstones.get().1
     }
 
-    /// Makes the next round look again at the entries that were left.
+    /// Makes the next round recheck the deferred entries.
     pub(crate) fn look_again(&self) {
         self.again.set(true);
     }
 
-    /// The incarnations whose writes some homes have not seen, so that entries were left.
+    /// The incarnations that block deferred entries, because some homes have not seen their writes.
     pub(crate) fn waits_for(&self) -> Vec<Incarnation> {
         self.waited_for.borrow().clone()
     }

@@ -1,7 +1,7 @@
-//! Remembers the ended incarnations of one partition, each in a row of its own, which the node reads back when it
-//! starts. Every node keeps these rows: homes, fallbacks, and nodes that store no data of the partition.
+//! Stores the ended incarnations of one partition, one row each, and loads them at startup. Every node keeps these rows: homes, fallbacks,
+//! and nodes that have no data of the partition.
 //!
-//! Invariant: when a node has promised to freeze an incarnation, it tells others only after the promise is durable.
+//! Invariant: a node reports its promise to freeze an incarnation only once the promise is durable.
 
 use crate::env::Env;
 use crate::probe::Probe;
@@ -30,7 +30,7 @@ pub(crate) struct EndedIncarnations {
 }
 
 impl EndedIncarnations {
-    /// Reads the rows back. If one of them is garbled, [`EndedIncarnations::garbled`] returns `true`.
+    /// Loads the rows. If one is corrupt, [`EndedIncarnations::is_corrupt`] returns `true`.
     pub(crate) async fn load(env: &Env, partition: PartitionId) -> Result<EndedIncarnations, EngineError> {
         let mut closed = Closed::new();
         let mut garbled = false;
@@ -67,7 +67,7 @@ impl EndedIncarnations {
         self.garbled
     }
 
-    /// The ended incarnations, each with the set of its writes that exist.
+    /// The ended incarnations, each with the set of its valid writes.
     pub(crate) fn closed(&self) -> Ref<'_, Closed> {
         self.closed.borrow()
     }
@@ -84,7 +84,7 @@ impl EndedIncarnations {
         frozen.then(|| self.row(incarnation))
     }
 
-    /// Closes an incarnation: `set` has those of its writes that exist. Returns the row that makes this durable.
+    /// Closes an incarnation, with `set` as its valid writes. Returns the row that makes this durable.
     pub(crate) fn close(&self, incarnation: Incarnation, set: SeenRow) -> (Bytes, Bytes) {
         self.closed.borrow_mut().set(incarnation, End { set, closed: true });
         self.row(incarnation)
@@ -160,8 +160,8 @@ impl Replica {
         bases.bases().iter().all(reached)
     }
 
-    /// Whether this node knows all incarnations to be closed that `remembered` shows as closed. Only then can it tell
-    /// from `remembered` whether it has forgotten writes.
+    /// Whether this node knows of every closed incarnation in `remembered`. Only then can `remembered` show whether it has forgotten
+    /// writes.
     pub(crate) fn can_judge(&self, remembered: &Remembered) -> bool {
         let closed = self.ended.closed();
         remembered

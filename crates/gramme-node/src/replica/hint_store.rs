@@ -1,5 +1,5 @@
-//! One partition's hints on one fallback. While a writer adds a hint, or a home pulls hints, it holds a claim on the
-//! store ([`Keeping`]). The store is not removed while there is a claim.
+//! A hint store: one partition's hints on one fallback. A writer that adds a hint, or a home that pulls hints, holds a [`HintGuard`], which
+//! keeps the store from being removed.
 
 use crate::probe::Probe;
 use crate::replica::Replica;
@@ -78,7 +78,7 @@ impl HintStore {
         self.wanted_by.borrow().contains(&home)
     }
 
-    /// Whether nobody holds a claim on the store: no writer adds a hint, and no home pulls hints.
+    /// Whether there is no [`HintGuard`]: no writer is adding a hint, and no home is pulling.
     pub(crate) fn is_unneeded(&self) -> bool {
         self.needed.get() == 0
     }
@@ -105,15 +105,14 @@ impl HintStore {
     }
 }
 
-/// A claim on a hint store, held by a writer for one hint or by a reader. The store is not removed until the claim is
-/// dropped.
+/// Keeps a hint store from being removed. Held by a reader, or by a writer while it adds one hint.
 pub(crate) struct Keeping {
     store: Rc<HintStore>,
     bytes: u64,
 }
 
 impl Keeping {
-    /// Claims the store, and reserves `bytes` bytes in it.
+    /// Pins the store, and reserves `bytes` bytes in it.
     pub(crate) fn new(store: Rc<HintStore>, bytes: u64) -> Keeping {
         store.needed.set(store.needed.get() + 1);
         store.reserved.set(store.reserved.get() + bytes);
@@ -177,7 +176,7 @@ impl Replica {
         self.usage.get()
     }
 
-    /// Adds the removal of one hint to the batch being filled.
+    /// Adds the removal of one hint to the current batch.
     pub(crate) fn drop_hint(&self, row: &Bytes, before: &StoredRecord) -> Result<BatchId, EngineError> {
         let elements = changed_elements(row, before, &Record::new());
         let batch = self.store.remove(row.clone(), elements)?;
