@@ -1,14 +1,12 @@
-//! Hybrid logical time: milliseconds with a counter. A node gives its events ascending stamps. Once it has seen a stamp
-//! of another node, it gives only greater ones.
+//! A hybrid logical clock: milliseconds plus a counter. A node gives its events ascending stamps. Once it has seen another node's stamp, it
+//! issues only greater ones.
 //!
-//! Stamps *advise*: they choose the last writer among concurrent values, end lifetimes and are shown to people. Dots
-//! decide which write replaced which. So a broken clock can choose a worse winner among concurrent values, but cannot
-//! make a node lose one.
+//! Stamps are advisory: they choose the last writer among concurrent values, drive expiry, and are shown to users. Dots decide which write
+//! replaced which. So a wrong system clock can choose a worse winner among concurrent values, but cannot make a node lose one.
 //!
-//! Invariant: one [`Hlc`] never gives a stamp twice. Its stamps ascend unless it has run more than
-//! [`CLOCK_AHEAD_MS_MAX`] ahead of the time that its caller tells it. Then it steps back to the caller's time.
-//! Otherwise its writes would hide newer writes of other nodes until their clocks had caught up. It never follows
-//! another node's stamp that is further ahead than that.
+//! Invariant: an [`Hlc`] never issues a stamp twice. Its stamps ascend unless it has run more than [`CLOCK_AHEAD_MS_MAX`] ahead of the wall
+//! time that its caller passes in. Then it steps back to that time; otherwise its writes would hide newer writes of other nodes until their
+//! clocks had caught up. It never follows another node's stamp that is further ahead than that.
 
 use crate::limits::CLOCK_AHEAD_MS_MAX;
 use core::fmt;
@@ -40,12 +38,12 @@ impl fmt::Debug for Stamp {
     }
 }
 
-/// One node's hybrid clock. Its caller tells it the time; it never reads a clock itself.
+/// One node's hybrid clock. The caller passes in the wall time; it never reads the system clock itself.
 #[derive(Clone, Debug, Default)]
 pub struct Hlc {
     last: Stamp,
-    /// The counter of the first stamp in each millisecond. It grows with each step back, so that the clock does not
-    /// repeat stamps which it gave while it ran ahead.
+    /// The counter of the first stamp in each millisecond. It grows with each step back, so that the clock does not repeat stamps that it
+    /// issued while it ran ahead.
     first: u16,
     /// The last result of [`Hlc::reading`].
     read_ms: u64,
@@ -63,8 +61,8 @@ impl Hlc {
         self.last
     }
 
-    /// Takes note of a stamp from another node, so that later events here get greater ones. Returns `false`, and does
-    /// not follow the stamp, if it is more than [`CLOCK_AHEAD_MS_MAX`] ahead.
+    /// Observes another node's stamp, so that later local events get greater ones. Returns `false` and ignores the stamp if it is more than
+    /// [`CLOCK_AHEAD_MS_MAX`] ahead.
     pub fn observe(&mut self, remote: Stamp, wall_ms: u64) -> bool {
         let is_followed = !is_ahead(remote, wall_ms);
         if is_followed {
@@ -73,22 +71,21 @@ impl Hlc {
         is_followed
     }
 
-    /// Returns the time by which values expire, in milliseconds since 1970. It never goes back behind an earlier
-    /// reading, or behind a stamp that this clock gave or followed, unless that reading or stamp is too far ahead of
-    /// `wall_ms`.
+    /// Returns the time used for expiry, in milliseconds since 1970. It is never below an earlier reading, or a stamp that this clock
+    /// issued or followed, unless that reading or stamp is too far ahead of `wall_ms`.
     pub fn reading(&mut self, wall_ms: u64) -> u64 {
         let before = Stamp::from_ms(self.read_ms).max(self.last);
         self.read_ms = if is_ahead(before, wall_ms) { wall_ms } else { before.ms().max(wall_ms) };
         self.read_ms
     }
 
-    /// Returns the last stamp that this clock gave or followed.
+    /// Returns the last stamp that this clock issued or followed.
     pub fn last(&self) -> Stamp {
         self.last
     }
 }
 
-/// How much `first` grows with each step back: more than the number of stamps that a node gives in a millisecond.
+/// How much `first` grows with each step back: more than the number of stamps that a node issues in a millisecond.
 const STEP: u16 = 1 << 12;
 const MS_MAX: u64 = (1 << 48) - 1;
 

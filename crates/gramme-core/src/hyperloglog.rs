@@ -28,7 +28,7 @@ impl Default for HyperLogLog {
 }
 
 impl HyperLogLog {
-    /// Returns `None` if the string is no HyperLogLog.
+    /// Returns `None` if the string is not a HyperLogLog.
     pub fn parse(value: &[u8]) -> Option<HyperLogLog> {
         has_header(value).then(|| HyperLogLog(value.to_vec()))
     }
@@ -41,7 +41,7 @@ impl HyperLogLog {
         self.0[ENCODING] == DENSE
     }
 
-    /// Returns the count that Redis has left in the header, unless a register has changed since.
+    /// Returns the count cached in the header, unless a register has changed since.
     pub fn cached_count(&self) -> Option<i64> {
         let count =
             self.0[COUNT..HEADER_BYTES].iter().rev().fold(0, |count, &byte| count << 8 | i64::from(byte));
@@ -116,7 +116,7 @@ impl Union {
         Ok(union)
     }
 
-    /// After an error the union is as before.
+    /// On error, the union is unchanged.
     pub fn add(&mut self, member: &HyperLogLog) -> Result<(), Corrupt> {
         let body = &member.0[HEADER_BYTES..];
         if !member.is_dense() {

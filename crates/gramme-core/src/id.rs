@@ -1,5 +1,5 @@
-//! Ids and keys. Each has a type of its own. Code makes them where bytes enter the system, so that no later code can
-//! confuse a node with a partition, or an unchecked string with a key.
+//! Ids and keys, each with its own type. They are constructed where bytes enter the system, so that later code cannot confuse a node with a
+//! partition, or an unchecked string with a key.
 
 use crate::limits::{BUCKET_NAME_BYTES_MAX, KEY_BYTES_MAX};
 use alloc::string::String;
@@ -54,15 +54,13 @@ hex_id!(
     StoreId, u64, 16
 );
 hex_id!(
-    /// Names a node's copy of a partition, or its hint store, since the last start or loss: 64 random bits. A node
-    /// draws a new one at every start of its process, when it creates or wipes the store, and when it notices a loss.
-    /// It is durable before its first use.
+    /// Identifies a node's replica of a partition, or its hint store, since the last start or data loss: 64 random bits. A node generates a
+    /// new one at every start, when it creates or wipes the store, and when it detects data loss. It is durable before its first use.
     Incarnation, u64, 16
 );
 hex_id!(
-    /// Identifies one client write, with all its retries. The client makes it, or the node that takes the request if
-    /// the client sends none. Retries carry the same id, so that coordinators recognise them and reuse the first
-    /// attempt's dot.
+    /// Identifies one client write, with all its retries. The client generates it, or the door if the client sends none. Retries carry the
+    /// same id, so that coordinators recognise them and reuse the first attempt's dot.
     RequestId, u128, 32
 );
 hex_id!(LayoutHash, u128, 32);
@@ -92,7 +90,7 @@ impl fmt::Display for PartitionId {
     }
 }
 
-/// The name of one write, never used for another: the `n`-th event of an incarnation. `n` counts from 1.
+/// The unique id of a write: the `n`-th event of an incarnation. `n` counts from 1.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
     /// The incarnation that made the write.
@@ -102,7 +100,6 @@ pub struct Dot {
 }
 
 impl Dot {
-    /// Returns the dot (incarnation, n).
     pub const fn new(incarnation: Incarnation, n: u64) -> Dot {
         Dot { incarnation, n }
     }
@@ -120,8 +117,8 @@ impl fmt::Debug for Dot {
     }
 }
 
-/// A bucket and a key within it, checked: one byte string `len(bucket), bucket, key`. Its MD5 is the position on the
-/// ring, and with the partition in front it names the row in the storage engine.
+/// A validated bucket and key, as one byte string: `len(bucket), bucket, key`. Its MD5 is its position on the ring. Prefixed with the
+/// partition, it is the row's key in the storage engine.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Bytes);
 

@@ -1,5 +1,5 @@
-//! A layout says which members keep which partitions: an immutable, numbered assignment. Each layout names the one
-//! before it by its hash; the first has version 1.
+//! A layout is an immutable, numbered assignment of partitions to members. Each layout refers to its parent by hash; the first has version
+//! 1.
 //!
 //! Invariant: every partition has N distinct homes in order, then every other member as a fallback in rendezvous order,
 //! members of other zones first. Every node computes the same bytes from the same members, N and Q, and the same next
@@ -32,7 +32,7 @@ mod steps;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: NodeId,
-    /// The member's name, for people; distinct within a cluster.
+    /// The member's human-readable name; unique within a cluster.
     pub name: String,
     /// The address for peers: `host:port`.
     pub address: String,
@@ -58,10 +58,10 @@ pub struct Layout {
 /// Why members cannot form a layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadLayout {
-    /// There are fewer members than copies.
+    /// There are fewer members than replicas.
     TooFewMembers {
         members: usize,
-        /// How many copies were asked for.
+        /// The replication factor.
         n: usize,
     },
     /// There are more than [`MEMBERS_MAX`] members; carries how many.
@@ -122,7 +122,7 @@ impl fmt::Display for BadLayout {
 impl core::error::Error for BadLayout {}
 
 impl Layout {
-    /// Returns layout version 1 for a fixed list of members: `n` copies of each of `partitions` partitions.
+    /// Returns layout version 1 for a fixed list of members, with `n` replicas of each of `partitions` partitions.
     pub fn first(mut members: Vec<Member>, n: usize, partitions: usize) -> Result<Layout, BadLayout> {
         check(&members, n, partitions)?;
         members.sort_by_key(|member| member.id);
@@ -162,8 +162,7 @@ impl Layout {
         Layout::assemble(Frame { version, parent, back_to, ..base.frame.clone() }, base.slots.clone())
     }
 
-    /// Returns the version after this one that changes only one thing: it declares these removed nodes lost for good.
-    /// No node waits for them any more.
+    /// Returns a next version whose only change is to declare these removed nodes permanently lost. No node waits for them any more.
     pub fn giving_up(&self, lost: BTreeSet<NodeId>) -> Result<Layout, BadLayout> {
         let homes = |p: usize| self.homes(PartitionId(p as u16)).to_vec();
         let homes: Vec<Vec<NodeId>> = (0..self.partitions()).map(homes).collect();
@@ -184,7 +183,7 @@ impl Layout {
         self.hash
     }
 
-    /// Returns N, the number of copies of each partition.
+    /// Returns N, the replication factor.
     pub fn n(&self) -> usize {
         self.frame.n
     }
@@ -219,8 +218,7 @@ impl Layout {
         &self.frame.lost
     }
 
-    /// Returns the earlier version whose members and slots this one has again, undoing the versions between; 0 if this
-    /// version undoes nothing.
+    /// Returns the earlier version that this one reverts to, or 0 if it reverts nothing.
     pub fn back_to(&self) -> u64 {
         self.frame.back_to
     }

@@ -1,4 +1,4 @@
-//! The users of a cluster: their tokens, as hashes, and what they may do. Gossip spreads one entry for each user.
+//! The users of a cluster: the hashes of their tokens, and their permissions. Gossip spreads one entry per user.
 
 use super::{Entry, Name};
 use crate::codec::{BadBytes, Reader, Writer};
@@ -9,7 +9,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use bytes::Bytes;
 
-/// What a user may do.
+/// A permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
     Read,
@@ -39,10 +39,10 @@ impl Right {
     }
 }
 
-/// The keys for which a right is given, or which a request touches.
+/// The keys to which a permission applies, or which a request touches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
-    /// All keys, and what is not about keys.
+    /// All keys, and all operations that involve no keys.
     Everything,
     Bucket(String),
     /// The keys of a bucket that begin with these bytes.
@@ -60,7 +60,7 @@ impl Scope {
     }
 }
 
-/// A right for some keys.
+/// A permission for some keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grant {
     pub right: Right,
@@ -74,7 +74,7 @@ pub type TokenHash = [u8; 32];
 /// A user, without the name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
-    /// Whether the user is locked out for now.
+    /// Whether the user is disabled.
     pub is_off: bool,
     pub tokens: BTreeSet<TokenHash>,
     /// What the user may do.
@@ -91,7 +91,7 @@ impl User {
         self.has(right, |scope| *scope == Scope::Everything)
     }
 
-    /// Whether the user has a right on all keys of a bucket that begin with `prefix`.
+    /// Whether the user has a permission for all keys of a bucket that begin with `prefix`.
     pub fn may_with(&self, right: Right, bucket: &str, prefix: &[u8]) -> bool {
         self.has(right, |scope| scope.has(bucket, prefix))
     }
@@ -102,8 +102,8 @@ impl User {
         !self.is_off && self.grants.iter().any(gives)
     }
 
-    /// Returns the gossip entry of a user. `None` says that the user was removed: the entry stays, so that a node that
-    /// was away does not bring the user back.
+    /// Returns a user's gossip entry. `None` marks the user as removed: the entry stays, so that a node that was offline does not bring the
+    /// user back.
     pub fn entry(name: &str, user: Option<&User>, stamp: Stamp, author: NodeId) -> (Name, Entry) {
         let mut w = Writer::new();
         if let Some(user) = user {
@@ -138,8 +138,8 @@ impl User {
     }
 }
 
-/// Whether a user may have this name. Names stand in tokens, in logs and in the rules of Redis, so they have no blanks
-/// and nothing that a terminal or a shell would take for something else.
+/// Whether this is a valid user name. Names appear in tokens, logs and Redis ACL rules, so they must not contain spaces or anything special
+/// to a terminal or shell.
 pub fn is_user_name(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
     (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain)

@@ -17,7 +17,7 @@ use bytes::Bytes;
 struct History {
     /// The stamp of the last replacement that the sibling builds on.
     replaced: Stamp,
-    /// When the time to live was last changed, in milliseconds since 1970.
+    /// When the TTL was last changed, in milliseconds since 1970.
     ttl_changed_ms: u64,
 }
 
@@ -45,7 +45,7 @@ impl History {
     }
 }
 
-/// What some siblings say together.
+/// The merged state of some siblings.
 struct Merged<'r> {
     /// The siblings whose registers count.
     parts: Vec<&'r Sibling>,
@@ -59,10 +59,10 @@ impl<'r> Merged<'r> {
             siblings.clone().map(|sibling| History::stored_in(sibling).replaced).max().unwrap_or_default();
         let mut parts: Vec<&Sibling> =
             siblings.filter(|sibling| sibling.stamp >= replaced && may_be_hyperloglog(sibling)).collect();
-        // What had expired before the last addition must not return in a key that has begun anew.
+        // Parts that had expired before the last addition must not reappear in the recreated key.
         let last_ms = parts.iter().map(|part| part.stamp.ms()).max().unwrap_or(0);
         parts.retain(|part| !part.expired(last_ms));
-        // If a replacement stands beside an addition that builds on it, an EXPIRE or a PERSIST has written it again.
+        // A replacement next to an addition that builds on it must have been rewritten by EXPIRE or PERSIST.
         let precedence = |part: &Sibling| {
             (
                 History::stored_in(part).ttl_changed_ms,
@@ -114,13 +114,13 @@ pub fn has_additions(record: &Record) -> bool {
     record.siblings().iter().any(has_history)
 }
 
-/// Whether this new value of a key, which differs only in its time to live, needs [`write()`].
+/// Whether a write of this value that changes only the key's TTL must go through [`write()`].
 pub fn continues(record: &Record, value: &[u8]) -> bool {
     has_additions(record) && has_header(value)
 }
 
-/// Completes the sibling of a write that adds to a HyperLogLog or changes its time to live. Its value must have the registers of
-/// the siblings that `seen` covers, and it must replace only these.
+/// Completes the sibling of a write that adds to a HyperLogLog or changes its TTL. Its value must include the registers of the siblings
+/// that `seen` covers, and it must replace only those.
 pub fn write(record: &Record, seen: &Clock, sibling: &mut Sibling, sets_ttl: bool, now_ms: u64) {
     let Merged { mut history, mut expiry, .. } =
         Merged::new(record.siblings().iter().filter(|earlier| seen.covers(earlier.dot)));
@@ -133,8 +133,8 @@ pub fn write(record: &Record, seen: &Clock, sibling: &mut Sibling, sets_ttl: boo
     history.store_in(sibling);
 }
 
-/// Completes the tombstone that takes the place of an expired HyperLogLog. Unlike a DEL it is no replacement, because another home
-/// may have extended the time to live.
+/// Completes the tombstone for an expired HyperLogLog. Unlike a DEL it does not count as a replacement, because another home may have
+/// extended the TTL.
 pub fn bury(record: &Record, tombstone: &mut Sibling) {
     Merged::new(record.siblings().iter()).history.store_in(tombstone);
 }
@@ -144,8 +144,8 @@ pub(crate) fn expires_ms(record: &Record) -> Option<Expiry> {
     Merged::if_needed(record).map(|merged| merged.expiry)
 }
 
-/// Makes a record that was read ready for clients: its last sibling has the union, and no sibling shows its history. The dots stay,
-/// and so do the record's tag and its context. Nobody may store it.
+/// Prepares a record for clients: its latest sibling gets the union, and all histories are removed. The dots are unchanged, and so are the
+/// record's tag and context. The result must not be stored.
 pub(crate) fn show(record: &mut Record) {
     if !has_additions(record) {
         return;
@@ -157,7 +157,7 @@ pub(crate) fn show(record: &mut Record) {
     let last = record.last_written().map(|last| last.stamp);
     record.amend(|sibling| {
         sibling.set_meta(NAME, None);
-        // Several siblings have the last stamp after concurrent EXPIREs, and any of them may show.
+        // After concurrent EXPIREs several siblings have the latest stamp, and any of them may win.
         if let Some((value, expiry)) = merged.as_ref().filter(|_| Some(sibling.stamp) == last) {
             sibling.set_content(Content::Value(value.clone()));
             sibling.live_until(*expiry);
@@ -165,6 +165,6 @@ pub(crate) fn show(record: &mut Record) {
     });
 }
 
-/// The name of the metadata entry. HTTP allows no such name, and no client is shown it.
+/// The name of the metadata entry. It is invalid in HTTP, and clients never see it.
 const NAME: &[u8] = b"\0hll";
 const VERSION: u8 = 1;

@@ -5,10 +5,9 @@
 //! Invariant: every partition gets N distinct members in min(N, zones) zones, every member fills its fair share of
 //! slots to less than one slot, and no other assignment with these properties moves fewer replicas.
 //!
-//! The assignment is the cheapest flow (`flow`) from partitions through their zones to members. N units leave each
-//! partition, at most one for each member. If there are enough zones, each takes at most one unit of a partition,
-//! otherwise at least one. Each member takes its fair share, rounded down or up. A unit that stays where a replica is
-//! costs nothing.
+//! The assignment is a min-cost flow (`flow`) from partitions through their zones to members. N units leave each partition, at most one for
+//! each member. If there are enough zones, each takes at most one unit of a partition, otherwise at least one. Each member takes its fair
+//! share, rounded down or up. A unit that stays on an existing replica costs nothing.
 
 use super::flow::Network;
 use super::placement::{fair_shares, members_by_zone, whole_bounds, zone_numbers};
@@ -161,11 +160,11 @@ const SOURCE: usize = 0;
 const SINK: usize = 1;
 
 const FREE: i64 = 0;
-/// The extra cost of a move to another member than the named replacement of the old home.
+/// The extra cost of moving to a member other than the old home's named replacement.
 const ELSEWHERE: i64 = 1;
 /// The cost of one move: more than all such extra costs together.
 const MOVE: i64 = 1 << 16;
-/// The cost of a unit beyond the least number that a zone or a member must get. It is more than all moves cost
-/// together, so every zone and member gets its least number first.
+/// The cost of a unit beyond the minimum that a zone or member must get. It exceeds the cost of all moves together, so every zone and
+/// member gets its minimum first.
 const UNFAIR: i64 = MOVE << 16;
 const _: () = assert!(((N_MAX * PARTITIONS_MAX) as i64) < MOVE / 2);

@@ -1,11 +1,10 @@
-//! Finds the cheapest way to send as much as possible through a network whose capacities are whole numbers. `assign`
-//! uses it to find fair shares on distinct members and zones with the fewest moves.
+//! Min-cost max-flow with integer capacities. `assign` uses it to give fair shares to distinct members and zones with the fewest moves.
 //!
-//! Invariant: the flow found has the least cost of all flows of its size. The same network, given in the same order,
-//! has the same flow on every machine: the code compares only whole numbers, and the order of edges decides ties.
+//! Invariant: the flow found has the least cost of all flows of its size. The same network, built in the same order, has the same flow on
+//! every machine: the code compares only integers, and the order of edges breaks ties.
 //!
-//! It uses the primal-dual method: it finds the shortest distances over reduced costs (Dijkstra), then sends as much
-//! as the edges on shortest paths take at once (Dinic), until nothing more flows. It refuses negative costs.
+//! It uses the primal-dual method: it finds the shortest distances over reduced costs (Dijkstra), then saturates the shortest paths
+//! (Dinic), until nothing more flows. Negative costs are not allowed.
 
 use alloc::collections::{BinaryHeap, VecDeque};
 use alloc::vec::Vec;
@@ -14,7 +13,7 @@ use core::cmp::Reverse;
 /// A directed network; edges are numbered as they are added.
 pub(super) struct Network {
     nodes: usize,
-    /// After each edge comes its opposite. A flow on the opposite takes back flow from the edge.
+    /// Each edge is followed by its reverse edge. Flow on the reverse edge cancels flow on the forward one.
     edges: Vec<Edge>,
 }
 
@@ -47,7 +46,7 @@ impl Network {
         self.edges[edge ^ 1].room as usize
     }
 
-    /// Sends as much as can flow, at the least cost, and returns how much that is.
+    /// Sends the maximum flow at the least cost, and returns its size.
     pub(super) fn send(&mut self, source: usize, sink: usize) -> usize {
         let ways = Ways::of(self);
         let mut height = alloc::vec![0i64; self.nodes];
@@ -60,9 +59,8 @@ impl Network {
         sent
     }
 
-    /// Adds to each node's height its distance from the source. Then the height rises along every edge with room by no
-    /// more than the edge's cost, and along edges of shortest paths by exactly this cost. Returns `false` if no path
-    /// leads to the sink.
+    /// Adds each node's distance from the source to its potential. Afterwards the potential rises along every unsaturated edge by at most
+    /// the edge's cost, and along shortest paths by exactly that cost. Returns `false` if no path leads to the sink.
     fn raise(&self, ways: &Ways, height: &mut [i64], source: usize, sink: usize) -> bool {
         let mut distance = alloc::vec![i64::MAX; self.nodes];
         let mut heap = BinaryHeap::new();
@@ -123,8 +121,7 @@ impl Network {
         (levels[sink] != UNREACHED).then_some(levels)
     }
 
-    /// Sends along paths whose edges each lead one level further, until every such path has a full edge. Returns how
-    /// much it sent.
+    /// Sends a blocking flow: augments along paths of the level graph until each has a saturated edge. Returns how much it sent.
     fn fill(
         &mut self,
         ways: &Ways,
@@ -165,7 +162,7 @@ impl Network {
     }
 }
 
-/// For each node, the edges and opposites that leave it, in the order in which they were added.
+/// For each node, its outgoing edges (including reverse edges) in the order in which they were added.
 struct Ways {
     starts: Vec<usize>,
     ways: Vec<u32>,

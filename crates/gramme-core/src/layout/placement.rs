@@ -6,11 +6,10 @@
 //! distinct zones and on distinct members allow: a zone takes at most one copy of a partition while there are enough
 //! zones, and a member never takes more than one.
 //!
-//! This module works in two steps. First it rounds each member's share to a whole number of slots. Then it fills the
-//! partitions in order, each by the walk. It skips a member only if the slots that remain could not be filled after
-//! choosing that member. The test for this looks only at the bounds of members, of zones and of the whole. These bounds
-//! are nested, and whole numbers that satisfy nested bounds for Q partitions together can always be split into Q
-//! partitions that each satisfy them. So if the test passes, the remaining partitions can be filled.
+//! This module works in two steps. First it rounds each member's share to an integer number of slots. Then it fills the partitions in
+//! order, each by the walk. It skips a member only if choosing it would make the remaining slots impossible to fill. That test checks only
+//! the bounds of members, of zones and of the total. These bounds are nested, and integers that satisfy nested bounds for Q partitions
+//! together can always be split into Q partitions that each satisfy them. So if the test passes, the remaining partitions can be filled.
 
 use super::Member;
 use alloc::collections::BTreeMap;
@@ -150,8 +149,7 @@ pub(super) fn fair_shares(members: &[Member], zone_of: &[usize], n: usize, parti
     }
 }
 
-/// Returns a share rounded down and rounded up. Both are equal if the share is a whole number, apart from errors of
-/// rounding.
+/// Returns a share's floor and ceiling. They are equal if the share is an integer, apart from rounding errors.
 pub(super) fn whole_bounds(share: Fixed) -> (usize, usize) {
     (
         ((share + ROUNDING) >> FRACTION_BITS) as usize,
@@ -203,7 +201,7 @@ fn fair_in_every_zone(weights: &[u64], zones: &[Vec<usize>], n: usize, q: usize)
     }
 }
 
-/// Divides `total` by weight, but gives nobody more than `cap`. The others share the rest by weight.
+/// Divides `total` by weight, with no share above `cap`. The excess goes to the others, by weight.
 fn fill(weights: &[u64], cap: usize, total: usize) -> Vec<Fixed> {
     let mut full = alloc::vec![false; weights.len()];
     loop {
@@ -223,7 +221,7 @@ fn fill(weights: &[u64], cap: usize, total: usize) -> Vec<Fixed> {
     }
 }
 
-/// Returns whole numbers that sum to `total`: each share rounded down, or up where the fraction was greatest.
+/// Returns integers that sum to `total`: each share rounded down, or up where the fraction is greatest.
 fn round(fair: &[Fixed], total: usize) -> Vec<usize> {
     let mut whole: Vec<usize> = fair.iter().map(|share| (share >> FRACTION_BITS) as usize).collect();
     let mut by_fraction: Vec<usize> = (0..fair.len()).collect();
@@ -235,12 +233,11 @@ fn round(fair: &[Fixed], total: usize) -> Vec<usize> {
     whole
 }
 
-/// Slots in units of 2^-32: exact to far less than one slot, and the same on every machine.
+/// A fixed-point number of slots, in units of 2^-32: precise to far less than one slot, and the same on every machine.
 pub(super) type Fixed = u64;
 
 const FRACTION_BITS: u32 = 32;
-/// A share this close to a whole number counts as whole. It is far more than the errors of all divisions in a plan, and
-/// far less than a slot.
+/// A share this close to an integer counts as that integer. It is far more than the rounding errors of a plan, and far less than a slot.
 const ROUNDING: Fixed = 1 << 12;
 
 pub(super) fn fixed(slots: usize) -> Fixed {
