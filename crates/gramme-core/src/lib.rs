@@ -1,17 +1,16 @@
-//! The decisions of Gramme: pure functions over values.
+//! Gramme's core logic, as pure functions over values.
 //!
-//! Reading order, from the bottom up: [`id`] and [`limits`] (names and bounds), [`ring`] and [`layout`] (which
-//! members keep which data), [`clock`], [`record`], [`context`], [`seen`] and [`frontier`] (versions: which write
-//! happened before which, and which writes all homes have seen), [`merkle`] (hash trees over the data), [`hlc`]
-//! (time), [`quorum`] (counting answers), [`bucket`] (the settings of a bucket), [`admission`] (how much background
-//! work there may be), and [`codec`] (how values become bytes).
+//! Reading order, from the bottom up: [`id`] and [`limits`] (ids and bounds), [`ring`] and [`layout`] (which members store which data),
+//! [`clock`], [`record`], [`context`], [`seen`] and [`frontier`] (versions: which write happened before which, and which writes all homes
+//! have seen), [`merkle`] (Merkle trees over the data), [`hlc`] (time), [`quorum`] (counting replies), [`bucket`] (bucket settings),
+//! [`admission`] (the budget for background work), and [`codec`] (encoding).
 //!
-//! After those: [`reclaim`] and [`closed`] (when homes remove tombstones, and which late writes they refuse);
-//! [`paxos`] (how members choose the next layout) and [`gossip`] (the state that all nodes share); [`locks`] and
-//! [`terms`] (which Redis command may use a key, and which node decides that).
+//! After those: [`reclaim`] and [`closed`] (when homes remove tombstones, and which late writes they refuse); [`paxos`] (how members choose
+//! the next layout) and [`gossip`] (the state that all nodes share); [`locks`] and [`terms`] (which Redis command may use a key, and which
+//! node decides that); [`counter`], [`collection`] and [`hyperloglog`] (the CRDTs).
 //!
-//! The crate has no clock, socket, file, thread or randomness: it is `no_std` with `alloc`, and the compiler enforces
-//! that. If a decision needs the time or a random number, its caller passes one in.
+//! The crate has no clock, sockets, files, threads or randomness: it is `no_std` with `alloc`, and the compiler enforces that. If a
+//! function needs the time or a random number, its caller passes one in.
 #![no_std]
 #![forbid(unsafe_code)]
 

@@ -17,52 +17,52 @@ pub const VALUE_BYTES_DEFAULT_MAX: usize = 1 << 20;
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 /// Bytes of a collection: the names and values of its elements, and 20 more for each.
 pub const COLLECTION_BYTES_MAX: u64 = 64 << 20;
-/// Elements of a collection. A home stores or removes all of them in one batch if it gets or deletes the whole.
+/// Elements of a collection. A home stores or removes them all in one batch when it receives or deletes the whole collection.
 pub const COLLECTION_ELEMENTS_MAX: usize = 1 << 20;
-/// Bytes and elements up to which a stream with consumer groups takes entries. The rest is room for pending entries.
+/// Bytes and elements up to which a stream with consumer groups accepts entries. The rest is reserved for pending entries.
 pub const GROUPED_STREAM_BYTES_MAX: u64 = COLLECTION_BYTES_MAX / 8 * 7;
 pub const GROUPED_STREAM_ELEMENTS_MAX: usize = COLLECTION_ELEMENTS_MAX / 8 * 7;
 /// Bytes of the name of a consumer group, or of a consumer.
 pub const GROUP_NAME_BYTES_MAX: usize = 1024;
-/// How often a consumer's attempts that find nothing are recorded, in milliseconds.
+/// How often a consumer's empty reads are recorded, in milliseconds.
 pub const CONSUMER_SEEN_MS: u64 = 1000;
 /// Bytes of new elements that go to the other homes with a write. If there are more, the homes fetch them page by page.
 pub const COLLECTION_SENT_BYTES_MAX: usize = 4 << 20;
 /// Bytes of a collection that homes keep in one row. In a larger one each element has a row, so that a change writes little.
 pub const COLLECTION_ROW_BYTES_MAX: u64 = 8 << 10;
-/// Bytes of a collection up to which a fallback takes the place of each absent home. A hint has all elements, so a larger collection gets
-/// one only if the homes are too few for the write, or for two copies.
+/// Bytes of a collection up to which a fallback stands in for each absent home. A hint holds all elements, so a larger collection gets one
+/// only if too few homes are up for the write's quorum, or for two copies.
 pub const COLLECTION_HINT_BYTES_MAX: usize = 1 << 20;
-/// Returns how many milliseconds a slow cluster may take to store or remove so many elements of a collection, with so many bytes.
+/// Returns the time, in milliseconds, that a slow cluster may take to store or remove this many elements and bytes.
 pub fn elements_ms(count: usize, bytes: u64) -> u64 {
     (count as u64 * 30 + bytes / 16) / 1000
 }
-/// Bytes of an element's name that stand in the key of its row. A longer name stands in the row's value.
+/// Bytes of an element's name in its row's key. A longer name is stored in the row's value.
 pub const ELEMENT_ROW_NAME_BYTES_MAX: usize = 512;
-/// How long a node keeps a state of a large collection that was replaced, or that another node has asked for, in milliseconds. Nodes
-/// that are a little behind or ahead then need no more than what has changed.
+/// How long a node keeps a state of a large collection that was replaced, or that another node has requested, in milliseconds. Nodes that
+/// are slightly behind or ahead then need only the changes.
 pub const COLLECTION_STATE_MS: u64 = 2 * REQUEST_MS;
-/// Such states that a shard keeps. Each takes a few kilobytes, since it shares the rest with the present one.
+/// Such states per shard. Each takes a few kilobytes, since it shares the rest with the current state.
 pub const COLLECTION_STATES_MAX: usize = 8192;
-/// Changed elements that a home sends with its answer to a read. If more have changed, the reader fetches them.
+/// Changed elements that a home sends with its reply to a read. If more have changed, the reader fetches them.
 pub const READ_CHANGES_MAX: usize = 256;
-/// Ranges of a large collection that a node asks for at once, when it fetches elements.
+/// Ranges of a large collection in one fetch request.
 pub const FETCH_RANGES_MAX: usize = 256;
-/// Elements and checksums of ranges, and their bytes, after which such an answer ends. Others get their turn between two answers.
+/// Elements and range checksums, and their bytes, after which a fetch reply ends. Other work runs between two replies.
 pub const FETCH_PAGE_PARTS_MAX: usize = 1024;
 pub const FETCH_PAGE_BYTES_MAX: usize = 256 << 10;
-/// How long a node waits for such an answer, in milliseconds. The other node may have to read the collection from its disk first.
+/// The timeout for a fetch reply, in milliseconds. The other node may have to read the collection from disk first.
 pub const FETCH_PAGE_MS: u64 = 5000;
-/// Memory that large collections take in each shard, if its cache is not larger. Beyond this limit, a shard drops those that were
-/// used least lately, and reads them from the disk again. A single one may take more.
+/// Memory for large collections in each shard, unless its cache is larger. Beyond this limit, a shard evicts the least recently used ones,
+/// and rereads them from disk when needed. A single collection may take more.
 pub const COLLECTION_STATES_BYTES_MIN: u64 = 64 << 20;
-/// Collections that are in use may take so many times that memory.
+/// Collections that are in use may take this multiple of that memory.
 pub const COLLECTIONS_IN_USE_TIMES: u64 = 4;
-/// A collection is in use for at least so many milliseconds after a request.
+/// A collection counts as in use for at least this many milliseconds after a request.
 pub const COLLECTION_IDLE_MS: u64 = 60_000;
-/// The time between two looks for large collections with siblings, which a home then unites.
+/// The interval at which a home checks for large collections with siblings, and merges them.
 pub const UNITE_MS: u64 = 2000;
-/// Siblings of the largest size that one record can have: one for each side of a cut.
+/// Siblings of the maximum size in one record: one for each side of a network partition.
 pub const COLLECTION_SIBLINGS_MAX: usize = 3;
 /// Bytes of a content type.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 255;
@@ -71,11 +71,11 @@ pub const META_BYTES_MAX: usize = 8 << 10;
 /// Metadata entries of one sibling.
 pub const META_ENTRIES_MAX: usize = 64;
 
-/// The longest head of an HTTP answer that proxies let through with their usual settings (nginx: one page of memory).
-/// A node takes metadata that makes the head longer, with a warning.
+/// The longest HTTP response head that proxies accept with their default settings (nginx: one page of memory). A node accepts metadata that
+/// makes the head longer, with a warning.
 pub const PROXY_HEAD_BYTES: usize = 4 << 10;
-/// How many times a node tries a write with several conditions. Each time it reads the key first, and it tries again if
-/// another write has changed the key in the meantime.
+/// Attempts at a write with several conditions. Each attempt reads the key first, and is retried if another write has changed the key in
+/// the meantime.
 pub const CONDITION_LOOKS_MAX: usize = 4;
 
 /// If a key has more siblings than this, a node counts each put to it and warns.
@@ -96,9 +96,8 @@ pub const SPENT_KEPT_MAX: usize = 2 * SPENT_MAX;
 pub const SPENT_MS_MAX: u64 = 30 * 60 * 1000;
 /// Intervals of one record's clock that a decoder accepts.
 pub const CLOCK_INTERVALS_MAX: usize = 1 << 16;
-/// Runs of one row of a seen clock. A node stores the row with every record that adds to it, so the row must stay
-/// small. If a replica has missed so much that it has more runs, it forgets the oldest ones above the base. It then
-/// claims less than it has seen.
+/// Ranges in one row of a seen clock. A node stores the row with every record that adds to it, so it must stay small. If a replica has
+/// missed so much that it has more ranges, it forgets the oldest ones above the base. It then claims less than it has seen.
 pub const SEEN_RUNS_MAX: usize = 512;
 /// Incarnations in one frontier: one for each that wrote in the partition. A node warns when a frontier is more than
 /// half full. A full frontier takes no new incarnations.
@@ -125,7 +124,7 @@ pub const PEER_QUEUE_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
 /// Messages that wait to be sent to one peer.
 pub const PEER_QUEUE_MESSAGES_MAX: usize = 16 << 10;
 
-/// Lines of an explanation that peers pass on with an answer.
+/// Lines of an explanation that peers pass on with a reply.
 pub const EXPLAIN_LINES_MAX: usize = 1024;
 
 /// Arguments of one Redis command: as many as Redis takes.
@@ -141,32 +140,31 @@ const _: () = assert!(
     RESP_COMMAND_BYTES_MAX > RESP_BULK_BYTES_MAX + (1 << 20),
     "a command with the largest value must fit, or SET would be refused by length"
 );
-/// Bytes of a client's commands that wait until it reads the answers to earlier ones. Beyond this limit, the node takes
-/// no more of them.
+/// Bytes of a client's commands that are buffered until it reads earlier replies. Beyond this limit, the node stops reading from it.
 pub const PIPELINE_BYTES_MAX: usize = RESP_COMMAND_BYTES_MAX;
-/// Bytes of answers that a Redis client has not read yet, beyond which its further commands wait.
+/// Bytes of unread replies at which a Redis client's further commands are paused.
 pub const UNREAD_PAUSE_BYTES: usize = 4 << 20;
-/// Bytes of answers that may wait until one Redis client reads them. A node disconnects a client with more.
+/// Bytes of unread replies for one Redis client. A node disconnects a client with more.
 pub const UNREAD_CLIENT_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX;
 const _: () = assert!(
     UNREAD_CLIENT_BYTES_MAX > RESP_COMMAND_BYTES_MAX + UNREAD_PAUSE_BYTES,
-    "the largest answer must fit beside those that wait"
+    "the largest reply must fit alongside the unread ones"
 );
-/// Bytes of such answers for all Redis clients together. Beyond this limit, a node disconnects the client with the most.
+/// Bytes of unread replies for all Redis clients together. Beyond this limit, a node disconnects the client with the most.
 pub const UNREAD_BYTES_MAX: usize = 256 << 20;
-/// Commands that gather more than [`UNREAD_PAUSE_BYTES`] of values at a time; the next ones wait for their turn. Each has
-/// room for the largest answer among those that wait.
+/// Concurrent commands that gather more than [`UNREAD_PAUSE_BYTES`] of values; further ones wait. Each reserves memory for the largest
+/// possible reply out of the budget for unread replies.
 pub const GATHERING_MAX: usize = 2;
 const _: () = assert!(
     GATHERING_MAX * RESP_COMMAND_BYTES_MAX <= UNREAD_BYTES_MAX / 2,
-    "there must be room for answers that wait"
+    "memory must remain for unread replies"
 );
-/// Bytes that a node still takes from a Redis client, and drops, so that the client comes to read why its connection
-/// ends. Redis takes values of up to half a GiB.
+/// Bytes that a node still reads and discards from a Redis client, so that the client gets to read why its connection is closing. Redis
+/// accepts values of up to 512 MiB.
 pub const DROPPED_BYTES_MAX: usize = 1 << 30;
-/// Bytes of the pattern of KEYS, SCAN and other commands. A key has 1024 bytes, and each may need a set of some bytes.
+/// Bytes of the pattern of KEYS, SCAN and other commands. A key has up to 1024 bytes, and each may need a character class.
 pub const PATTERN_BYTES_MAX: usize = 64 << 10;
-/// How long a command that goes through many keys works before other clients have their turn, in microseconds.
+/// The time slice of a command that visits many keys, after which it yields to other clients, in microseconds.
 pub const SCAN_TURN_US: u64 = 1000;
 /// Commands that one client may queue between MULTI and EXEC.
 pub const TRANSACTION_COMMANDS_MAX: usize = 256 << 10;
@@ -174,9 +172,9 @@ pub const TRANSACTION_COMMANDS_MAX: usize = 256 << 10;
 pub const TRANSACTION_BYTES_MAX: usize = RESP_COMMAND_BYTES_MAX;
 /// Keys that one client may watch.
 pub const WATCHED_KEYS_MAX: usize = 1024;
-/// Bytes of the reply to one Redis command or transaction. The largest hash fits whole.
+/// Bytes of the reply to one Redis command or transaction. The largest hash fits.
 pub const REPLY_BYTES_MAX: usize = 96 << 20;
-/// Bytes that each element of a reply counts for beside its own.
+/// The overhead that is counted for each element of a reply.
 pub const REPLY_ELEMENT_BYTES: usize = 24;
 const _: () = assert!(
     REPLY_BYTES_MAX + UNREAD_PAUSE_BYTES < UNREAD_CLIENT_BYTES_MAX,
@@ -184,29 +182,29 @@ const _: () = assert!(
 );
 /// Elements of a result that is not part of one collection: a union, a SORT with GET, or random members that may repeat.
 pub const RESULT_ELEMENTS_MAX: usize = 2 * COLLECTION_ELEMENTS_MAX;
-/// Elements that one Redis command may visit. Its shard serves nobody else meanwhile.
+/// Elements that one Redis command may visit. Its shard serves no other client meanwhile.
 pub const COMMAND_VISITS_MAX: usize = 8 * COLLECTION_ELEMENTS_MAX;
 /// Bytes of elements that count as one more visit, where a command compares or copies them.
 pub const VISIT_BYTES: usize = 256;
 /// Bytes and elements that one Redis command or transaction may write.
 pub const DRAFT_BYTES_MAX: usize = 2 * RESP_COMMAND_BYTES_MAX;
 pub const DRAFT_ELEMENTS_MAX: usize = 4 * COLLECTION_ELEMENTS_MAX;
-/// Processor time of one run of a script, in milliseconds, unless `server.script_ms` allows less.
+/// CPU time for one execution of a script, in milliseconds, unless `server.script_ms` allows less.
 pub const SCRIPT_MS: u64 = 5000;
-/// The same in a cluster that has nodes without rounds. There the script's shard serves nobody else meanwhile.
+/// The same in a cluster with nodes that do not support rounds. There the script blocks its shard.
 pub const LEGACY_SCRIPT_MS: u64 = 20;
 /// Bytes of a script's Lua heap. Its reply, its writes, and the arguments and the reply of each command it calls may each have as many.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 16 << 20;
-/// Different calls of commands like SCAN and PUBSUB in one script. The script runs again for each.
+/// Distinct calls of commands like SCAN and PUBSUB in one script. The script is rerun for each.
 pub const SCRIPT_QUERIES_MAX: usize = 256;
 /// Keys that DBSIZE and INFO count before they estimate.
 pub const DBSIZE_COUNTED_MAX: u64 = 10_000;
-/// Elements that one command of a script may visit in such a cluster: more than it could in the script's time.
+/// Elements that one command of a script may visit in a cluster without rounds: more than it could within [`LEGACY_SCRIPT_MS`].
 pub const LEGACY_SCRIPT_VISITS_MAX: usize = 1 << 18;
-/// Bytes of messages that wait until a Redis client reads them. A node disconnects a subscriber with more, as Redis does.
+/// Bytes of messages queued for one subscriber. A node disconnects a subscriber with more, as Redis does.
 pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
-/// Bytes of messages that wait for all subscribers of a node together. A message that waits for several counts once.
-/// Beyond this limit, the node disconnects the subscriber with the most.
+/// Bytes of messages queued for all subscribers of a node together. A message queued for several counts once. Beyond this limit, the node
+/// disconnects the subscriber with the most.
 pub const SUBSCRIBERS_BYTES_MAX: usize = 256 << 20;
 /// Bytes of the name of a channel, or of a pattern of channels, to which a client subscribes.
 pub const CHANNEL_BYTES_MAX: usize = 1024;
@@ -216,16 +214,16 @@ pub const SENTINEL_NAMES_MAX: usize = 256;
 pub const SENTINEL_NAME_BYTES_MAX: usize = 256;
 /// Bytes that the subscriptions of all clients of a node take. The node refuses further ones.
 pub const SUBSCRIPTIONS_BYTES_MAX: usize = 128 << 20;
-/// Bytes that wait to be sent to one peer, beyond which a node drops what clients publish: writes need the rest.
+/// Bytes queued for one peer, beyond which a node drops published messages: writes need the rest.
 pub const PUBSUB_QUEUE_BYTES_MAX: usize = PEER_QUEUE_BYTES_MAX / 4;
-/// The same for the number of frames that wait.
+/// The same for the number of queued frames.
 pub const PUBSUB_QUEUE_FRAMES_MAX: usize = PEER_QUEUE_MESSAGES_MAX / 2;
-/// How long a client that publishes waits until other nodes say how many clients got the message, in milliseconds.
+/// How long PUBLISH waits for other nodes to report their numbers of receivers, in milliseconds.
 pub const PUBSUB_ANSWER_MS: u64 = 100;
-/// A client that has waited for an element must have it within this time. Otherwise another node puts the element back. This is longer
-/// than a write may take, so that the node sees whether the element is gone.
+/// The time within which a blocking pop must deliver its element; otherwise another node puts the element back. It exceeds the write
+/// timeout, so that this node can see whether the element was removed.
 pub const DELIVERY_MS: u64 = 3 * REQUEST_MS;
-/// Bytes of elements that a shard keeps for other nodes until clients have them. It does not look after more.
+/// Bytes of undelivered elements that a shard tracks for other nodes. It does not track any more.
 pub const DELIVERIES_BYTES_MAX: usize = 64 << 20;
 /// How long a node watches a key for waiting clients before it asks again, in milliseconds.
 pub const WATCH_MS: u64 = 5000;
@@ -255,7 +253,7 @@ pub const STAGED_MAX: usize = 4 * MEMBERS_MAX;
 pub const STAGED_KEY_BYTES_MAX: usize = 64;
 /// Bytes of a staged change.
 pub const STAGED_BYTES_MAX: usize = 1024;
-/// Bytes of the facts that a node tells about itself.
+/// Bytes of a node's gossiped facts.
 pub const FACT_BYTES_MAX: usize = 1536;
 /// Bytes of the entries in one message of gossip. A single entry may be larger.
 pub const GOSSIP_BYTES_MAX: usize = 256 << 10;
@@ -263,7 +261,7 @@ pub const GOSSIP_BYTES_MAX: usize = 256 << 10;
 /// a member (its facts and its progress), levels, and users.
 pub const GOSSIP_ENTRIES_MAX: usize =
     CHAIN_MAX + STAGED_MAX + 4 * MEMBERS_MAX + LEVELS_MAX as usize + 2 * USERS_MAX;
-/// The highest level of formats that an order can name.
+/// The highest format level that gossip can carry.
 pub const LEVELS_MAX: u32 = 255;
 /// Users of a cluster, including removed ones: nodes remember their names, so that a node that was away does not bring
 /// them back.
@@ -279,22 +277,21 @@ pub const USER_BYTES_MAX: usize = 8 << 10;
 /// Bytes of gossip entries that have arrived and wait until earlier ones are durable. A node drops entries beyond this
 /// limit, and gets them again in a later exchange.
 pub const GOSSIP_WAITING_BYTES_MAX: usize = 4 * GOSSIP_BYTES_MAX;
-/// How far the stamp of a node's facts about itself may be ahead of a peer's clock. Peers refuse facts with later
-/// stamps. Peers compare the stamp only with those of the same node's later facts, so a clock that is wrong by a time
-/// zone does no harm. But a node whose clock is years ahead must not use up the stamps.
+/// How far the stamp of a node's facts may be ahead of a peer's system clock. Peers refuse facts with later stamps. The stamp is only
+/// compared with those of the same node's other facts, so a clock that is off by a time zone is harmless. But a node whose clock is years
+/// ahead must not use up the stamps.
 pub const FACT_AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// The time that an attempt to commit a layout may take, in milliseconds. Until then the node asks silent members
-/// again.
+/// The timeout for an attempt to commit a layout, in milliseconds. Until then the node retries silent members.
 pub const COMMIT_MS: u64 = 8000;
-/// How long such an attempt waits for an answer before it asks silent members again, in milliseconds.
+/// The interval between these retries, in milliseconds.
 pub const COMMIT_ASK_MS: u64 = 1000;
 /// How long a node may take to store a staged change of the ring durably, in milliseconds.
 pub const STAGE_MS: u64 = 5000;
 /// How many later versions of the layout there must be before nodes forget the entries about a removed node.
 pub const REMOVED_KNOWN_VERSIONS: u64 = 32;
-/// How many peers a node tells at once when it hears something new.
+/// How many peers a node notifies immediately of new gossip.
 pub const GOSSIP_PUSHES: usize = 3;
-/// Copies of a partition.
+/// Replicas of a partition.
 pub const N_MAX: usize = 7;
 /// Removed nodes that a layout remembers, so that none of them joins again with its old data: enough to remove one node
 /// a day for 22 years. The layout takes 8 bytes for each.
@@ -324,27 +321,27 @@ pub const ENTRY_BYTES_MAX: usize = 6 * (SIBLING_BYTES_VALUES_MAX + 1) * VALUE_BY
 pub const HEADER_LINES_MAX: usize = 20;
 /// Bytes of the rows that an import is writing at a time; a single row may be larger.
 pub const IMPORT_BYTES_MAX: usize = 64 << 20;
-/// Keys of one page of a list.
+/// Keys in one page of a listing.
 pub const LIST_PAGE_KEYS_MAX: usize = 512;
 /// Keys that one call to remove a bucket deletes: some seconds of work. The caller repeats the call until the bucket is
 /// empty.
 pub const REMOVED_KEYS_MAX: usize = 4096;
-/// Bytes after which a page of a list ends. The page includes the row that reaches the limit.
+/// Bytes after which a page of a listing ends. The page includes the row that reaches the limit.
 pub const LIST_PAGE_BYTES_MAX: usize = 1 << 20;
 /// How many times a home tries to read its data for one request. It reads again if its reclaim frontier advanced during
 /// the read, and refuses the request after the last attempt. Frontiers advance only every few seconds, and a repeated
 /// read finds the data in the cache.
 pub const LOOKS_MAX: usize = 4;
 
-/// How long a node may take to answer a request, in milliseconds, unless the client sets another timeout.
+/// The request timeout, in milliseconds, unless the client sets another.
 pub const REQUEST_MS: u64 = 1000;
 /// The longest timeout that a client may set, in milliseconds.
 pub const REQUEST_MS_MAX: u64 = 30_000;
 /// How long a client waits for one node before it tries another.
 pub const CLIENT_ATTEMPT_MS: u64 = 300;
-/// A coordinator asks a fallback in the place of a silent home after that home's p99, but never earlier than this.
+/// A coordinator turns to a fallback for a silent home after that home's p99 latency, but never earlier than this.
 pub const FALLBACK_AFTER_MS_MIN: u64 = 20;
-/// A coordinator asks a fallback in the place of a silent home never later than this.
+/// The upper bound on that delay.
 pub const FALLBACK_AFTER_MS_MAX: u64 = 150;
 /// A coordinator hedges a read (asks one more home) after the first home's p95, but never earlier than this.
 pub const HEDGE_AFTER_MS_MIN: u64 = 2;
@@ -354,8 +351,7 @@ pub const HEDGE_AFTER_MS_MAX: u64 = 100;
 pub const HEDGE_PERCENT_MAX: u64 = 5;
 /// The time between two pings to a peer that has sent nothing else.
 pub const PING_MS: u64 = 250;
-/// If a node's event loop stands still for longer than this, the node refuses the writes that waited in its sockets in
-/// the meantime.
+/// If a node's event loop stalls for longer than this, the node refuses the writes that waited in its sockets in the meantime.
 pub const FREEZE_MS: u64 = 500;
 /// How long the node refuses writes after such a pause. Within this time it reads the writes that waited in the
 /// sockets.
@@ -365,9 +361,9 @@ pub const THAW_MS: u64 = 100;
 pub const THAW_ROUNDS: u32 = 4;
 /// The time between two exchanges of bucket settings and gossip with one random peer.
 pub const GOSSIP_MS: u64 = 1000;
-/// The time after which a node asks each peer for its clock again.
+/// The interval at which a node requests each peer's system time.
 pub const CLOCK_ASK_MS: u64 = 1000;
-/// How long a node uses a peer's answer about its clock.
+/// How long a peer's reported time stays valid.
 pub const CLOCK_TOLD_MS: u64 = 10 * CLOCK_ASK_MS;
 /// Two clocks agree on the time if they differ by no more than this. A node reports a clock that differs by more.
 pub const CLOCKS_AGREE_MS: u64 = 5000;
@@ -384,15 +380,14 @@ pub const HINTS_MB: u32 = 1024;
 pub const HINTS_MB_MAX: u32 = 1 << 20;
 /// Bytes of one partition's hint store.
 pub const HINT_STORE_BYTES_MAX: u64 = 256 << 20;
-/// Runs of one hint store's seen clock. The clock is only in memory and forgets nothing, so a full store refuses new
-/// hints.
+/// Ranges in one hint store's seen clock. The clock is only in memory and forgets nothing, so a full store refuses new hints.
 pub const HINT_RUNS_MAX: usize = 1 << 16;
 /// The time between two rounds in which fallbacks offer hints to the homes.
 pub const HANDOFF_MS: u64 = 1000;
 /// How long a home may take to pull the hints that it was offered. Then the fallback offers them again. A pull that has
 /// begun continues.
 pub const OFFER_MS: u64 = 5000;
-/// Offers of hints that one shard has under way.
+/// Hint offers in flight per shard.
 pub const OFFERS_MAX: usize = 8;
 /// Pull sessions from hint stores that one shard runs at a time.
 pub const HINT_PULLS_MAX: usize = 32;
@@ -404,8 +399,8 @@ pub const HINT_OVERHEAD_BYTES: usize = 256;
 /// Client connections of one protocol (HTTP or Redis): as many as Redis allows by default, or fewer if the process
 /// may not open enough files.
 pub const CLIENTS_MAX: usize = 10_000;
-/// When a node has no place for a client, it waits for the client's request and then refuses it. It does so for this
-/// many clients at a time, and refuses the others at once.
+/// At the connection limit, a node waits for a new client's request before refusing it. It does so for this many clients at a time, and
+/// refuses the others at once.
 pub const REFUSED_MAX: usize = 64;
 /// A node does not start if its process may open fewer files than this.
 pub const FILES_MIN: usize = 256;
@@ -415,11 +410,11 @@ pub const FILES_KEPT_MIN: usize = 128;
 pub const FILES_KEPT_MAX: usize = 1024;
 const _: () =
     assert!(FILES_MIN > FILES_KEPT_MIN + REFUSED_MAX, "clients must find a place on the smallest machine");
-/// Bytes of memory for all client requests that are arriving or in work. If no memory is free, requests wait.
+/// Bytes of memory for all client requests that are arriving or being processed. If none is free, requests wait.
 pub const ARRIVING_BYTES_MAX: usize = IN_FLIGHT_BYTES_MAX;
 const _: () = assert!(
     ARRIVING_BYTES_MAX / 2 > RESP_COMMAND_BYTES_MAX + (1 << 20),
-    "the largest command must find room"
+    "the largest command must fit"
 );
 /// Bytes of the rows in one request of a restore or an import: the largest collection with its siblings, and some small rows. A request
 /// that is larger than the memory for such requests waits until it has all of that.
@@ -431,9 +426,9 @@ const _: () = assert!(RESTORE_BYTES_MAX >= FRAME_BYTES_MAX, "any other record mu
 pub fn restore_ms(bytes: usize) -> u64 {
     (5 * REQUEST_MS + 1000 * (bytes as u64 >> 20)).min(REQUEST_MS_MAX)
 }
-/// Bytes of the larger requests that a node works on at a time; the next ones wait for their turn.
+/// Bytes of large requests that a node processes at a time; further ones wait for a permit.
 pub const TURN_BYTES_MAX: usize = 32 << 20;
-/// A request up to this size never waits for memory or for its turn.
+/// A request up to this size never waits for memory or for a permit.
 pub const ARRIVING_SMALL_BYTES: usize = 32 << 10;
 /// How long a client may be silent in the middle of a request, in milliseconds.
 pub const SILENT_MS: u64 = 30_000;
@@ -446,7 +441,7 @@ pub const CLIENT_KEEPALIVE_S: u64 = 300;
 /// Client operations in flight in one shard. Beyond this limit, the shard refuses new ones before it does any work for
 /// them.
 pub const IN_FLIGHT_MAX: usize = 4096;
-/// The most homes of a key for which requests may take the plain way (`docs/protocol.md#the-fast-path`).
+/// The most homes that a key may have for requests to take the fast path (`docs/protocol.md#the-fast-path`).
 pub const PLAIN_HOMES_MAX: usize = 3;
 /// Bytes of the values of all client operations in flight in one shard.
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
@@ -458,70 +453,66 @@ pub const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Bytes that wait for the disk in one shard. Beyond this limit, the shard refuses puts and merges before it does any
 /// work for them.
 pub const UNSYNCED_BYTES_MAX: usize = 128 << 20;
-/// If too many requests wait for the engine, a shard offers its batch again after this time.
+/// If the engine's queue is full, a shard resubmits its batch after this time.
 pub const BATCH_RETRY_MS: u64 = 5;
 
-/// What merging one record costs in background work besides its bytes, in bytes: small records keep a processor
-/// busy long before they fill a disk or a network. A shard that begins with [`BACKGROUND_BYTES_START`] merges 13,000
-/// small records a second, which takes half a processor.
+/// The fixed cost of merging one record in background work, in bytes: small records saturate a CPU long before a disk or network. A shard
+/// that begins with [`BACKGROUND_BYTES_START`] merges 13,000 small records a second, which takes half a core.
 pub const RECORD_COST_BYTES: u64 = 1 << 10;
-/// What reading or removing one row costs besides its bytes, in bytes.
+/// The fixed cost of reading or removing one row, in bytes.
 pub const ROW_COST_BYTES: u64 = 1 << 10;
-/// Bytes per second of background work that one shard always lets through, however busy it is.
+/// A shard's minimum budget for background work, in bytes per second, however busy it is.
 pub const BACKGROUND_BYTES_MIN: u64 = 2 << 20;
-/// Bytes per second of background work that one shard lets through before it has measured anything.
+/// A shard's initial budget for background work, in bytes per second.
 pub const BACKGROUND_BYTES_START: u64 = 16 << 20;
-/// Bytes per second of background work that one shard lets through at most, even if it has no other work.
+/// A shard's maximum budget for background work, in bytes per second, even if it is otherwise idle.
 pub const BACKGROUND_BYTES_MAX: u64 = 256 << 20;
 /// Background tasks of one shard that wait for their share of the budget. Each asks for one slice of bytes at a time.
 pub const SLICES_WAITING_MAX: usize = 4096;
 /// How long a shard gathers buffered writes, in milliseconds, before it commits them. A power failure of all homes
 /// within this time loses them.
 pub const BUFFERED_MS: u64 = 5;
-/// While at least [`GATHER_FROM`] requests wait for the disk, a shard begins a commit at most this often, in milliseconds.
-/// So one sync serves more requests, and each takes less processor time.
+/// While at least [`GATHER_FROM`] requests wait for the disk, a shard begins a commit at most this often, in milliseconds. One sync then
+/// serves more requests, which saves CPU time.
 pub const GATHER_MS: u64 = 1;
 /// See [`GATHER_MS`]. With fewer requests, waiting for more would only make each slower.
 pub const GATHER_FROM: usize = 10;
-/// If the disk is full, a shard offers its batch again after this time.
+/// If the disk is full, a shard resubmits its batch after this time.
 pub const FULL_RETRY_MS: u64 = 200;
-/// Damaged rows that one shard remembers in order to mend them. It mends further ones once somebody asks for them
-/// again.
+/// Damaged rows that one shard queues for mending. Further ones are mended when they are next requested.
 pub const DAMAGED_ROWS_MAX: usize = 4096;
-/// The time between two searches for partitions that have damaged rows with unknown keys, longer or shorter by up to
-/// a quarter at random.
+/// The interval between checks for partitions that have damaged rows with unknown keys, with up to 25 % jitter.
 pub const NAMES_MS: u64 = 20_000;
 /// If such a partition is still damaged after this time, the node compares its keys with those of the other homes
 /// again.
 pub const NAMES_AGAIN_MS: u64 = 30 * 60 * 1000;
 /// The time between two attempts to mend one damaged row.
 pub const MEND_RETRY_MS: u64 = 500;
-/// The time between two rounds in which a home finds out what all homes have seen, and removes the tombstones that it
-/// no longer needs; longer or shorter by up to a quarter at random.
+/// The interval at which a home finds out what all homes have seen, and reclaims tombstones, with up to 25 % jitter.
 pub const RECLAIM_MS: u64 = 2000;
 /// In a partition without tombstones, a home does so only once in this many rounds.
 pub const RECLAIM_QUIET_ROUNDS: u32 = 32;
-/// A home first looks at a tombstone this long after the delete. All homes have hardly seen it sooner.
+/// A home first checks a tombstone this long after the delete. It is unlikely that all homes have seen it sooner.
 pub const RECLAIM_FIRST_LOOK_MS: u64 = 4000;
-/// A home looks again at all records that it could not let go after this time, also if the frontier has not advanced.
+/// After this time a home rechecks all records that it could not reclaim, even if the frontier has not advanced.
 pub const RECLAIM_AGAIN_MS: u64 = 60 * 1000;
-/// A home cuts down a record's clock when it changes the record, if the clock has more runs than this.
+/// When a home changes a record, it strips the record's clock if that has more intervals than this.
 pub const CLOCK_RUNS_KEPT: usize = 4;
-/// Bytes that a home reads at a time in such a round.
+/// Bytes that a home reads at a time while reclaiming.
 pub const RECLAIM_SLICE_BYTES: u64 = 256 << 10;
-/// The time between two rounds in which a home looks for incarnations that have ended with a hole, longer or shorter
-/// by up to a quarter at random. The home looks into a hole only if it is still the same a round later.
+/// The interval at which a home checks for dead incarnations with holes, with up to 25 % jitter. It acts on a hole only if that is
+/// unchanged at the next check.
 pub const CLOSING_MS: u64 = 4000;
-/// Ended incarnations that a home asks the other nodes about in one round.
+/// Dead incarnations in one survey of the other nodes.
 pub const SURVEY_MAX: usize = 256;
-/// How long a home waits for the answer to such a question, in milliseconds.
+/// The timeout for a survey, in milliseconds.
 pub const SURVEY_MS: u64 = 3000;
-/// The time between two comparisons of seen clocks with every peer, longer or shorter by up to a quarter at random.
+/// The interval between comparisons of seen clocks with every peer, with up to 25 % jitter.
 pub const EXCHANGE_MS: u64 = 2500;
-/// After a start, a home waits for the other homes to say what they remember of it, and so finds out whether it has
-/// lost anything. After this time it stops waiting for those that have not answered.
+/// After a start, a home waits for the other homes to report what they remember of it, to detect data loss. After this time it stops
+/// waiting for those that have not replied.
 pub const CHECK_MS: u64 = 2000;
-/// The time after which a home stores again what the other homes have reported to it.
+/// The interval at which a home persists what the other homes have reported.
 pub const REMEMBER_MS: u64 = 10_000;
 /// Records of one page of a pull session: few, since a shard does little else while it makes or merges a page.
 pub const PULL_PAGE_RECORDS_MAX: usize = 128;
@@ -544,13 +535,11 @@ pub const RECENT_DOTS_MAX: usize = 32 << 10;
 /// keys.
 pub const PULL_KEYS_MAX: usize = 4096;
 
-/// Read repairs that one shard has under way at once. It skips further ones, and the next read of the key finds the
-/// difference again.
+/// Read repairs in flight per shard. It skips further ones, and the next read of the key finds the difference again.
 pub const READ_REPAIRS_MAX: usize = 256;
-/// Bytes of the read repairs that one shard has under way at once. A single one may be larger.
+/// Bytes of read repairs in flight per shard. A single one may be larger.
 pub const READ_REPAIRS_BYTES_MAX: usize = 32 << 20;
-/// If a read finds nothing, the shard asks the remaining homes after it has answered. It does so for this many reads
-/// per second.
+/// If a read finds nothing, the shard also queries the remaining homes after it has replied. It does so for this many reads per second.
 pub const ASIDE_READS_PER_S: u64 = 1000;
 /// The time between two audits of a partition with another home of it, unless settings say otherwise.
 pub const AUDIT_MS: u64 = 5 * 60 * 1000;
@@ -559,16 +548,16 @@ pub const AUDIT_MS: u64 = 5 * 60 * 1000;
 pub const AUDIT_PAUSE_MS: u64 = 1500;
 /// Differing leaves whose keys one audit of a partition compares. The next audit continues with the rest.
 pub const AUDIT_LEAVES_MAX: usize = 1024;
-/// Nodes of a hash tree that one question may ask for.
+/// Merkle tree nodes in one request.
 pub const TREE_NODES_MAX: usize = 64;
-/// Keys in one answer that lists the keys of leaves.
+/// Keys in one reply that lists the keys of leaves.
 pub const TREE_KEYS_MAX: usize = 1024;
-/// Rows that a node reads at once to build a hash tree or to list its leaves.
+/// Rows that a node reads at once to build a Merkle tree or to list its leaves.
 pub const TREE_PAGE_ROWS: usize = 128;
 /// Bytes after which such a page of rows ends. The page includes the row that reaches the limit.
 pub const TREE_PAGE_BYTES: usize = 1 << 20;
-/// Bytes of one shard's hash trees. The tree of an empty partition takes none, that of a partition with up to 16,384
-/// keys takes 4 KiB: one MiB for 256 partitions.
+/// Bytes of one shard's Merkle trees. The tree of an empty partition takes none, and that of a partition with up to 16,384 keys takes 4
+/// KiB: one MiB for 256 partitions.
 pub const TREE_SHARD_BYTES_MAX: usize = 64 << 20;
 /// The time between two searches for partitions that were quiet since the last search, so that their trees can be
 /// stored.
@@ -578,8 +567,8 @@ pub const SCRUB_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// A home removes an expired value no earlier than this after the expiry. Where it must replace the value by a
 /// tombstone, it usually does so within six times this.
 pub const EXPIRY_AFTER_MS: u64 = 60 * 1000;
-/// If some home is away for so long after the expiry that the value cannot be removed, a home replaces it by a
-/// tombstone, which is smaller.
+/// If an expired value still cannot be reclaimed after this long, because a home is down, it is replaced with a tombstone, which is
+/// smaller.
 pub const EXPIRY_HELD_BACK_MS: u64 = 10 * 60 * 1000;
 /// Bytes of a file with certificates or a key that the settings name under `[tls]`.
 pub const TLS_FILE_BYTES_MAX: u64 = 1 << 20;

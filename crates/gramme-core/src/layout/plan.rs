@@ -29,7 +29,7 @@ pub struct Plan {
     homes_kept: Vec<BTreeSet<Vec<NodeId>>>,
 }
 
-/// How many slots a node fills before and after a plan. A node that is no member fills 0.
+/// How many slots a node fills before and after a plan. A non-member fills 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Share {
     pub node: NodeId,
@@ -57,19 +57,18 @@ pub struct Move {
 /// What an administrator should know before committing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
-    /// There are fewer zones than copies.
+    /// There are fewer zones than replicas.
     FewZones {
         /// The number of zones after the plan.
         zones: usize,
-        /// The number of copies, N.
+        /// The replication factor.
         n: usize,
     },
-    /// One of several zones holds more than half of the copies of some partitions.
+    /// One of several zones holds more than half of the replicas of some partitions.
     ZoneMajority { zone: String, partitions: usize },
-    /// The members cannot get the shares that their weights earn, since copies must be on distinct members and in
-    /// distinct zones.
+    /// The members cannot get shares in proportion to their weights, since replicas must be on distinct members and in distinct zones.
     Uneven {
-        /// How many members get at least one slot more or less than their weight earns them.
+        /// How many members are at least one slot off their weighted share.
         members: usize,
         /// The name of the member that is furthest off.
         name: String,
@@ -78,7 +77,7 @@ pub enum Warning {
         /// The slots that its weight alone would earn it, rounded.
         earned: usize,
     },
-    /// There are only as many members as copies, so no fallback can stand in for a member that fails.
+    /// There are only as many members as replicas, so no fallback can stand in for a member that fails.
     NoFallback,
 }
 
@@ -124,7 +123,7 @@ impl fmt::Display for BadPlan {
             BadPlan::Nothing => write!(f, "nothing is staged, and every share is as it should be"),
             BadPlan::Change(bad) => write!(f, "{bad}"),
             BadPlan::OnTheWay(bad) => {
-                write!(f, "a layout of the plan cannot be: {bad}; a plan of fewer changes may do")
+                write!(f, "an intermediate layout of the plan is invalid: {bad}; try staging fewer changes at once")
             }
         }
     }

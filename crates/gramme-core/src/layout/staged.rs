@@ -1,12 +1,11 @@
-//! The changes that administrators want and nobody has committed yet: joins, leaves, replacements, weights and zones.
-//! They can be staged at any node, even without a majority, and gossip carries them to all.
+//! Ring changes that are staged but not yet committed: joins, leaves, replacements, weights and zones. They can be staged at any node, even
+//! without a majority, and gossip spreads them.
 //!
-//! Invariant: for each node and each aspect of it, the wish with the greatest (stamp, author) counts. Merging is
-//! commutative, associative and idempotent, so all nodes that heard the same wishes have the same set. A wish that the
-//! layout has fulfilled stays in the set, so that an older wish from another node cannot replace it.
+//! Invariant: for each node and each of its aspects, the staged change with the greatest (stamp, author) wins. Merging is commutative,
+//! associative and idempotent, so all nodes that received the same changes have the same set. A change that the layout has carried out
+//! stays in the set, so that an older one from another node cannot replace it.
 //!
-//! This module does not decide where replicas go; [`plan`](mod@super::plan) does. Staging changes no layout: only a
-//! commit does.
+//! This module does not decide where replicas go; [`plan`](mod@super::plan) does. Staging changes no layout: only a commit does.
 
 use super::{BadLayout, Layout, Member, check, read_member, write_member};
 use crate::codec::{BadBytes, Reader, Writer, seal, unseal};
@@ -25,12 +24,11 @@ pub enum Change {
     Join(Member),
     /// The node hands over all its data and leaves.
     Leave,
-    /// The node is lost for good and stops being a member. No other node waits for it, and data that only it had is
-    /// given up.
+    /// The node is permanently lost and stops being a member. No other node waits for it, and data that only it had is given up.
     Lost,
     /// This new member takes over the node's slots. The node hands over its data and leaves.
     Replace(Member),
-    /// This new member takes over the slots of a node that is lost for good.
+    /// This new member takes over the slots of a permanently lost node.
     ReplaceLost(Member),
     /// The node's weight becomes this; at least 1.
     Weight(u32),
@@ -38,7 +36,7 @@ pub enum Change {
     Zone(String),
 }
 
-/// The part of a node's membership that a change affects. For each part only the last wish counts.
+/// The property of a node that a change affects. For each aspect only the latest change counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Aspect {
     Standing,
@@ -58,17 +56,17 @@ impl Change {
     }
 }
 
-/// An administrator's wish for a change, or the withdrawal of one, with when and where it was staged.
+/// A staged change, or the withdrawal of one, with when and where it was staged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wish {
-    /// The wanted change; `None` if an earlier wish was withdrawn.
+    /// The change; `None` if an earlier one was withdrawn.
     pub change: Option<Change>,
     /// The hybrid time at which it was staged.
     pub stamp: Stamp,
     pub author: NodeId,
 }
 
-/// All wishes that a node knows of.
+/// All staged changes that a node knows of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Staged {
     wishes: BTreeMap<(NodeId, Aspect), Wish>,
@@ -85,11 +83,11 @@ pub enum BadChange {
     AlreadyIn { node: NodeId, name: String },
     /// The node would replace itself.
     Itself(NodeId),
-    /// Fewer members would be left than each partition has copies.
+    /// Fewer than N members would be left.
     TooFew {
         /// How many would be left.
         members: usize,
-        /// The number of copies, N.
+        /// The replication factor.
         n: usize,
     },
     /// Two staged changes bring in the same new member: a join and a replacement, or two replacements.
@@ -98,12 +96,11 @@ pub enum BadChange {
     NoWeight(NodeId),
     /// A name or an address is empty, or a text is longer than [`MEMBER_TEXT_BYTES_MAX`].
     Text(&'static str),
-    /// The join names another id than that of the node for which it is staged.
+    /// The joining member's id differs from that of the node for which the join is staged.
     OtherId(NodeId),
-    /// The staging node's clock is behind: there is a wish with a later stamp about the same part of the node's
-    /// membership.
+    /// The staging node's system clock is behind: a change with a later stamp is already staged for the same node and aspect.
     Late(NodeId),
-    /// As many changes are staged as there can be ([`STAGED_MAX`]).
+    /// [`STAGED_MAX`] changes are already staged.
     Full,
     /// The members cannot form a layout for another reason.
     Layout(BadLayout),
@@ -131,7 +128,7 @@ impl fmt::Display for BadChange {
             ),
             BadChange::ComesTwice { name } => write!(
                 f,
-                "{name} is staged to come already, by a join or in another's place, and comes once: clear what is staged, and stage it anew"
+                "{name} is already staged to join, or to replace another node: clear the staged changes, and stage it again"
             ),
             BadChange::NoWeight(node) => {
                 write!(f, "the weight of node {node} cannot be 0: use 1 or more, or stage its leave")
@@ -165,14 +162,13 @@ pub(super) struct Next {
 }
 
 impl Staged {
-    /// Returns an empty set of changes.
     pub fn new() -> Staged {
         Staged::default()
     }
 
-    /// Stages a change of a node. If it returns an error, nothing has changed. It refuses a change that makes a sound
-    /// set of staged changes impossible to plan. If the set was already impossible, it accepts the change, and planning
-    /// reports what is wrong. If a node that was staged to join now replaces another one, its join is withdrawn.
+    /// Stages a change to a node. On error, nothing has changed. It refuses a change that would make a valid set of staged changes
+    /// impossible to plan. If the set was already impossible, it accepts the change, and planning reports what is wrong. If a node that was
+    /// staged to join now replaces another one, its join is withdrawn.
     pub fn stage(
         &mut self,
         layout: &Layout,
@@ -196,7 +192,7 @@ impl Staged {
         Ok(())
     }
 
-    /// Withdraws all changes that the layout has not fulfilled, or nothing if some of them are later than `stamp`.
+    /// Withdraws all pending changes, or nothing if some of them are later than `stamp`.
     pub fn clear(&mut self, layout: &Layout, stamp: Stamp, author: NodeId) -> Result<(), BadChange> {
         let late = self.open(layout).find(|(_, _, wish)| (wish.stamp, wish.author) >= (stamp, author));
         if let Some((node, ..)) = late {
@@ -210,8 +206,8 @@ impl Staged {
         Ok(())
     }
 
-    /// Adds the wishes that another node knows, and returns whether any of them was new. A set of [`STAGED_MAX`] wishes
-    /// takes no more; [`Staged::forget`] keeps the set smaller than that.
+    /// Merges another node's staged changes, and returns whether any was new. A set of [`STAGED_MAX`] changes accepts no more;
+    /// [`Staged::forget`] keeps the set smaller than that.
     pub fn merge(&mut self, other: &Staged) -> bool {
         let mut news = false;
         for (&(node, aspect), wish) in &other.wishes {
@@ -220,7 +216,7 @@ impl Staged {
         news
     }
 
-    /// Returns one entry for gossip per wish: a set with only this wish, under a key made of its node and aspect.
+    /// Splits the set into gossip entries: one single-change set each, under a key made of its node and aspect.
     pub fn singles(&self) -> impl Iterator<Item = (Vec<u8>, Staged)> {
         self.wishes.iter().map(|(&(node, aspect), wish)| {
             let mut w = Writer::new();
@@ -230,7 +226,7 @@ impl Staged {
         })
     }
 
-    /// Returns the stamp and the author of the wish, if the set has exactly one.
+    /// Returns the stamp and author of the set's change, if it has exactly one.
     pub fn single(&self) -> Option<(Stamp, NodeId)> {
         match self.wishes.len() {
             1 => self.wishes.values().next().map(|wish| (wish.stamp, wish.author)),
@@ -238,12 +234,12 @@ impl Staged {
         }
     }
 
-    /// Forgets the wishes about removed nodes, which no layout can fulfil any more.
+    /// Drops the changes to removed nodes, which no layout can carry out any more.
     pub fn forget(&mut self, layout: &Layout) {
         self.wishes.retain(|(node, _), _| !layout.removed().contains(node));
     }
 
-    /// Returns the staged changes that the layout has not fulfilled, in order of node.
+    /// Returns the staged changes that the layout has not yet carried out, in order of node.
     pub fn open<'a>(&'a self, layout: &'a Layout) -> impl Iterator<Item = (NodeId, &'a Change, &'a Wish)> {
         self.wishes.iter().filter_map(|((node, _), wish)| {
             let change = wish.change.as_ref()?;
@@ -300,7 +296,7 @@ impl Staged {
         Ok(Next { members, heirs, lost })
     }
 
-    /// Adds a wish if it is later than the known one about the same node and aspect.
+    /// Adds a change if it is later than the known one for the same node and aspect.
     fn put(&mut self, node: NodeId, aspect: Aspect, wish: Wish) -> Result<(), BadChange> {
         match self.wishes.get(&(node, aspect)) {
             Some(stands) if rank(stands) >= rank(&wish) => return Err(BadChange::Late(node)),
@@ -359,7 +355,7 @@ impl Staged {
     }
 }
 
-/// Whether the layout has fulfilled the change, or never can because the node was removed.
+/// Whether the layout has carried out the change, or never can because the node was removed.
 fn is_done(layout: &Layout, node: NodeId, change: &Change) -> bool {
     let member = layout.member(node);
     match change {
@@ -415,8 +411,8 @@ fn check_together(layout: &Layout, members: &[Member]) -> Result<(), BadChange> 
     check(members, n, layout.partitions()).map_err(BadChange::Layout)
 }
 
-/// Returns the value by which nodes compare two wishes about the same thing: the greater one wins. It includes the
-/// change itself, so that all nodes choose the same wish even if two had the same stamp and author.
+/// Returns the sort key for two changes to the same node and aspect: the greater wins. It includes the change itself, so that all nodes
+/// choose the same one even if the stamps and authors are equal.
 fn rank(wish: &Wish) -> (Stamp, NodeId, Vec<u8>) {
     let mut w = Writer::new();
     if let Some(change) = &wish.change {

@@ -1,20 +1,20 @@
 //! The limits and timeouts of rounds, in which Redis commands run (`docs/commands.md`).
 
-/// A node goes on without a peer that has answered no ping for so many milliseconds.
+/// A node continues without a peer that has not replied to pings for this many milliseconds.
 pub const SILENCE_MS: u64 = 300;
-/// A command that has not begun to commit after so many milliseconds fails. Scripts and large commands get more.
+/// A command that has not begun to commit after this many milliseconds fails. Scripts and large commands get more.
 pub const ROUND_MS: u64 = 10_000;
 /// How much longer a door waits for a commit, and a primary keeps its locks.
 pub const COMMIT_WAIT_MS: u64 = 5000;
-/// A round goes on without a door that has not answered a claim for so many milliseconds.
+/// A round continues without a door that has not replied to a claim for this many milliseconds.
 pub const CLAIM_MS: u64 = 100;
-/// After a round has waited so long for the lock of a slow round, the commands that do not need this lock go on separately.
+/// After a round has waited this long for a slow round's lock, the commands that do not need that lock continue separately.
 pub const BLOCKED_MS: u64 = 10;
-/// A round counts as slow if it runs on a thread of its own, or has had locks for so many milliseconds.
+/// A round counts as slow if it runs on its own thread, or has held locks for this many milliseconds.
 pub const SLOW_ROUND_MS: u64 = 500;
-/// For so many milliseconds a door whose rounds keep conflicting with others sends its commands to a queue that all doors share.
+/// For this many milliseconds, a door whose rounds keep conflicting with others sends its commands to a queue that all doors share.
 pub const CONTENDED_MS: u64 = 2000;
-/// Work that may keep a node busy for so many milliseconds is announced, so that nobody takes the node for lost.
+/// Work that may keep a node busy for this many milliseconds is announced, so that peers do not consider the node down.
 pub const BUSY_FROM_MS: u64 = 100;
 /// Runs in one round.
 pub const ROUND_RUNS_MAX: usize = 256;
@@ -40,7 +40,7 @@ pub const RUN_RESENT_BYTES_MAX: usize = 64 << 10;
 pub const SCRIPT_SENT_BYTES_MAX: usize = 256;
 /// Threads of one shard for slow scripts and commands.
 pub const SCRIPT_THREADS_MAX: usize = 4;
-/// Processor time after which a script moves from its shard's thread to one of these, in milliseconds.
+/// CPU time after which a script moves from its shard's thread to one of these, in milliseconds.
 pub const SHARD_SCRIPT_MS: u64 = 5;
 /// Visited elements after which a command moves there.
 pub const SHARD_VISITS_MAX: usize = 1 << 17;
@@ -52,5 +52,5 @@ pub const EXPIRY_TIMERS_MAX: usize = 1 << 19;
 pub const EXPIRING_TOGETHER_MAX: usize = 256;
 /// Bytes of the gossip entry with the setting for notifications.
 pub const NOTIFICATIONS_BYTES_MAX: usize = 256;
-/// Ranges of writes that a connection remembers for WAIT. Of further ones it keeps only the number of copies.
+/// Ranges of writes that a connection remembers for WAIT. For further ones it keeps only the number of copies.
 pub const RECEIPTS_MAX: usize = 1 << 14;
