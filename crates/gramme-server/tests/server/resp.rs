@@ -1,9 +1,9 @@
-//! Transcripts at the Redis door.
+//! Transcript tests of the Redis door.
 
 use crate::cluster::{Cluster, ONE, Shape, THREE, until};
 use crate::wire::{Redis, is_frozen};
 
-/// `(command, answer)` in turn on one connection.
+/// Sends each `(command, expected reply)` in order on one connection, and checks the replies.
 pub(crate) fn transcript(redis: &mut Redis, lines: &[(&str, &str)]) {
     let mut multi = 0;
     for (at, (command, answer)) in lines.iter().enumerate() {
@@ -35,7 +35,7 @@ fn a_key_tells_how_long_it_lives() {
             ("SET k x KEEPTTL", "+OK"),
         ],
     );
-    // The value began to live a little after its end was reckoned.
+    // The expiry may be slightly later than requested, because the write happens after the TTL is computed.
     let end = redis.ask("EXPIRETIME k");
     assert!(end.starts_with(":40000000"), "{end}");
     transcript(
@@ -93,7 +93,7 @@ fn a_key_is_given_more_or_less_time_and_keeps_its_value_and_type() {
     );
 }
 
-/// Of 400 races at three nodes, 144 had two winners; of 600 appended letters, 61 were lost.
+/// Regression test: without locks, 144 of 400 races at three nodes had two winners, and 61 of 600 appends were lost.
 #[test]
 fn clients_at_three_nodes_have_one_winner_and_lose_no_append() {
     let cluster = Cluster::start(&THREE);
@@ -111,7 +111,7 @@ fn clients_at_three_nodes_have_one_winner_and_lose_no_append() {
     assert_eq!(at_once("STRLEN log"), [":300", ":300", ":300"]);
 }
 
-/// A session is set through one node and touched through the others: EXPIRE never brings an older value back.
+/// A session is set through one node while the others change its TTL. EXPIRE must never bring back an older value.
 #[test]
 fn a_session_that_is_touched_while_it_is_written_keeps_the_last_value() {
     let cluster = Cluster::start(&THREE);
@@ -127,7 +127,7 @@ fn a_session_that_is_touched_while_it_is_written_keeps_the_last_value() {
     }
 }
 
-/// The keys that a scan finds, in order, and how many calls it took. Each call goes to the next node.
+/// Returns the sorted keys of a full SCAN, and the number of calls. Each call goes to the next node.
 fn scan(cluster: &Cluster, nodes: usize, options: &str) -> (Vec<String>, usize) {
     let (mut cursor, mut found, mut calls) = ("0".to_owned(), Vec::new(), 0);
     loop {
@@ -306,7 +306,7 @@ fn clients_shake_hands_in_either_protocol() {
     ] {
         assert!(info.contains(line), "INFO lacks {line}:\n{info}");
     }
-    // Only clients that may be an old redis-py hear of a cluster.
+    // Only clients that might be an old redis-py see `cluster_enabled:1`.
     let mut nameless = Redis::connect(cluster.resp(0));
     assert!(nameless.ask("INFO").contains("cluster_enabled:1"));
     assert!(nameless.ask("INFO all").contains("cluster_enabled:0"));
@@ -441,7 +441,7 @@ fn a_command_that_has_written_some_of_its_keys_does_not_say_that_nothing_was_app
     assert!(refused.ends_with("(outcome=not_applied)"), "{refused}");
     assert_eq!(redis.ask("EXISTS a"), ":0", "of several values none is set if one is too large");
 
-    // A command with more than 65,536 arguments runs in parts of some 4,000 keys, and the large value is in the second one.
+    // A command with more than 65,536 arguments runs in parts of about 4,000 keys. The large value is in the second part.
     for (keys, at, outcome, first) in
         [(9000, 5000, "not_applied", "(nil)"), (33_000, 4096, "maybe_applied", "1")]
     {

@@ -1,4 +1,4 @@
-//! What a client learns to ask a home of a key.
+//! Tests of the ring endpoint, from which clients learn the homes of a key.
 
 use crate::cluster::{Cluster, Shape, THREE, until};
 use gramme_core::Key;
@@ -24,7 +24,7 @@ fn a_client_finds_the_home_of_a_key_and_hears_who_else_coordinated() {
 #[test]
 fn a_client_that_has_the_ring_is_sent_no_second_one() {
     let cluster = Cluster::start(&THREE);
-    // The answer changes once more when a node hears from another one where that takes Redis clients.
+    // The response changes once more when the node learns a peer's Redis address.
     let (mut first, mut same) = (cluster.get(0, "/v1/cluster/ring").is(200), None);
     until(|| {
         let known = [("if-none-match", first.header("etag"))];

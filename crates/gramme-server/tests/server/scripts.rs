@@ -1,4 +1,4 @@
-//! Lua scripts of Redis clients, and their limits.
+//! Tests of Lua scripts and their limits.
 
 mod bounds;
 mod commands;
@@ -68,7 +68,7 @@ fn scripts_run_as_one_command() {
     assert!(say(&mut redis, &["EVAL_RO", "return redis.call('del', 'ann')", "0"]).contains("read-only"));
 }
 
-/// A job that was popped before the failure would be lost.
+/// Otherwise a job that was popped before the failure would be lost.
 #[test]
 fn a_script_that_needs_what_gramme_lacks_changes_nothing() {
     let cluster = Cluster::start(&ONE);
@@ -134,7 +134,7 @@ fn a_user_with_permissions_on_a_prefix_may_not_flush_scripts() {
     assert_eq!(redis.ask("SCRIPT FLUSH"), "+OK");
 }
 
-/// Commands that relied on one key once gave up if many came at the same time.
+/// Regression test: commands that read one key used to give up under contention.
 #[test]
 fn many_clients_change_one_key() {
     let cluster = Cluster::start(&ONE);

@@ -1,12 +1,12 @@
-//! Clients that take the nodes for Redis Sentinels.
+//! Tests of clients that use the nodes as Redis Sentinels.
 
 use crate::cluster::{Cluster, ONE, THREE, until};
 use crate::users::add;
 use crate::wire::Redis;
 use std::net::SocketAddr;
 
-/// A client's connection to one Sentinel, as Jedis's pool has it: it asks for the master once, and from then on follows
-/// the `+switch-master` events for its name.
+/// A connection to one Sentinel, like that of Jedis's pool: it queries the master once, and then follows the `+switch-master` events for
+/// its name.
 struct Listener {
     connection: Redis,
     name: &'static str,
@@ -50,7 +50,7 @@ fn a_client_that_waits_for_switch_master_leaves_a_dead_node() {
     let mut listeners =
         [Listener::start(cluster.resp(1), "mymaster"), Listener::start(cluster.resp(2), "orders")];
     assert_eq!(Redis::connect(listeners[0].master).ask("SET k v"), "+OK");
-    // The name of a master must not become an event of its own.
+    // A crafted master name must not be able to forge an event.
     let forged: &[u8] = b"orders 127.0.0.1 1 127.0.0.1 2";
     Redis::connect(cluster.resp(2)).ask_raw(&[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", forged]);
 

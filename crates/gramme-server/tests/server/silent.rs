@@ -1,11 +1,11 @@
-//! Clients that stop in the middle of a request, and what others notice of them: nothing.
+//! Clients that stall in the middle of a request must not affect other clients.
 
 use crate::cluster::{Cluster, ONE, until};
 use crate::wire::Redis;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 
-/// More than there is memory for, by what they announce.
+/// Together, these requests announce more bytes than the node has memory for.
 const MANY: usize = 17;
 const LARGE: usize = 16 << 20;
 
@@ -18,7 +18,7 @@ fn stop_after(at: SocketAddr, beginning: &str) -> Vec<TcpStream> {
     stopped.map(begin).collect()
 }
 
-/// The first line that one of them hears: a client in the way of others is answered at once, the rest later.
+/// Returns the first line that any stalled client receives. One that blocks others gets its error at once, the rest later.
 fn first_answer(stopped: &[TcpStream]) -> String {
     let mut answered = None;
     until(|| {

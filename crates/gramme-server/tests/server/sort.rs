@@ -1,4 +1,4 @@
-//! SORT at the Redis door.
+//! Tests of SORT.
 
 use crate::cluster::{Cluster, ONE};
 use crate::resp::transcript;

@@ -1,4 +1,4 @@
-//! Sorted sets at the Redis door. The answers of the transcripts are those of redis-server.
+//! Tests of sorted sets. The expected replies are those of redis-server.
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
@@ -114,7 +114,7 @@ fn several_sorted_sets_become_one() {
     );
 }
 
-/// Three nodes take the additions, and no two clients get the same answer.
+/// The increments go through three nodes, and no two get the same reply.
 #[test]
 fn additions_of_many_clients_all_count() {
     let cluster = Cluster::start(&THREE);

@@ -1,4 +1,4 @@
-//! When clients should come to a node: while a cluster starts node by node, and before a node stops.
+//! Tests of readiness: while a cluster starts node by node, and before a node stops.
 
 use crate::cluster::{Cluster, ONE, Prepared, Shape, THREE, bind_again, until};
 use crate::wire::Redis;
@@ -55,7 +55,7 @@ fn a_node_that_is_about_to_stop_says_so_and_serves_until_each_client_has_its_las
     });
 }
 
-/// Asks on a connection that the client wants to keep, and returns the head of the answer.
+/// Sends a request on a keep-alive connection, and returns the response's head.
 fn ask_again(kept: &mut TcpStream) -> String {
     kept.write_all(b"HEAD /livez HTTP/1.1\r\nhost: test\r\n\r\n").unwrap();
     let mut head = Vec::new();
@@ -67,7 +67,7 @@ fn ask_again(kept: &mut TcpStream) -> String {
     String::from_utf8(head).unwrap().to_ascii_lowercase()
 }
 
-/// Kubernetes gives a pod its name when it starts it. Until then resolvers say many things, or nothing.
+/// Kubernetes creates a pod's DNS name only when it starts the pod. Until then, resolvers return various errors or time out.
 #[test]
 fn a_first_node_becomes_ready_whatever_a_resolver_says_of_the_others() {
     let mut prepared: Prepared = Cluster::prepare(&THREE, |_| ());

@@ -1,10 +1,10 @@
-//! Streams at the Redis door.
+//! Tests of streams.
 
 use crate::cluster::{Cluster, ONE, THREE};
 use crate::resp::transcript;
 use crate::wire::Redis;
 
-/// The answers are those of redis-server.
+/// The expected replies are those of redis-server.
 #[test]
 fn entries_are_added_read_and_removed_by_their_ids() {
     let cluster = Cluster::start(&ONE);
@@ -51,7 +51,7 @@ fn entries_are_added_read_and_removed_by_their_ids() {
     assert_eq!(read.text(), r#"[["8-1",["x","b"]]]"#);
 }
 
-/// A job queue keeps the last results of a job so, in one transaction with others.
+/// This is how a job queue keeps a job's latest results, in a transaction with other commands.
 #[test]
 fn a_stream_keeps_its_last_entries() {
     let cluster = Cluster::start(&ONE);
@@ -65,7 +65,7 @@ fn a_stream_keeps_its_last_entries() {
     assert!(redis.ask("XREVRANGE results + - COUNT 1").ends_with("[value 14]]]"));
 }
 
-/// A reader that goes on from the last id it has seen would miss an entry with a lower one.
+/// Otherwise a reader that continues from its last id would miss an entry with a lower one.
 #[test]
 fn entries_of_many_clients_get_ascending_ids() {
     let cluster = Cluster::start(&THREE);

@@ -1,4 +1,4 @@
-//! Mutual TLS between peers.
+//! Tests of mutual TLS between peers.
 
 use crate::cluster::{Cluster, ONE, Shape, THREE};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -10,7 +10,7 @@ pub(crate) fn authority() -> CertifiedIssuer<'static, KeyPair> {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// A node's files, signed by `signer`, trusting `trusted`.
+/// Writes a node's key, its certificate signed by `signer`, and `trusted` as its CA.
 pub(crate) fn write_files(
     directory: &Path,
     signer: &CertifiedIssuer<'static, KeyPair>,
@@ -19,7 +19,7 @@ pub(crate) fn write_files(
     write_files_until(directory, signer, trusted, None);
 }
 
-/// The same, with a certificate that ends when that year begins.
+/// Like [`write_files`], with a certificate that expires at the start of `year`.
 fn write_files_until(
     directory: &Path,
     signer: &CertifiedIssuer<'static, KeyPair>,
@@ -55,7 +55,7 @@ fn peers_with_certificates_of_one_authority_talk() {
     assert_eq!(cluster.get(2, "/v1/kv/b/k").is(200).text(), "secret");
 }
 
-/// Connected peers of each shard of a node.
+/// Returns the number of connected peers for each shard of a node.
 fn connected(cluster: &Cluster, node: usize) -> Vec<String> {
     let text = cluster.get(node, "/metrics").is(200).text();
     let of_shard = |shard: usize| {
@@ -95,7 +95,7 @@ fn peers_whose_certificates_another_authority_signed_do_not() {
     }
 }
 
-/// Until when a node's certificate is valid, as it says itself.
+/// Returns the expiry time of a node's certificate, from its status.
 fn ends(cluster: &Cluster, node: usize) -> u64 {
     let status = cluster.get(node, "/v1/cluster/status").json();
     status["machine"]["certificate"]["ends_ms"].as_u64().unwrap()
@@ -111,7 +111,7 @@ fn renewed_certificates_are_read_while_nodes_run_in_both_directions() {
     for node in 0..3 {
         crate::cluster::until(|| ends(&cluster, node) != before).unwrap();
     }
-    // It meets the others by the new authority alone, whether it calls or they do.
+    // The restarted node connects using only the new CA, in both directions.
     cluster.stop(1);
     cluster.restart(1);
     cluster.wait_met(&[0, 1, 2]);

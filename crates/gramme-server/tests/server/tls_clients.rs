@@ -1,4 +1,4 @@
-//! TLS for clients, at the same ports as plain connections.
+//! Tests of TLS for clients, on the same ports as plaintext connections.
 
 use crate::cluster::{Cluster, ONE, Shape, until};
 use crate::skip::skip;
@@ -88,8 +88,7 @@ fn nodes_that_require_tls_ask_each_other_with_it_and_take_plain_clients_from_the
     assert_eq!(Redis::connect(cluster.resp(1)).ask("PING"), "+PONG");
 }
 
-/// An address of this machine that other machines reach it at, if it has one. A node takes clients that come from there
-/// for clients on another machine.
+/// Returns a non-loopback address of this machine, if it has one. A node treats clients from that address as remote.
 fn own_address() -> Option<IpAddr> {
     let table = std::fs::read_to_string("/proc/net/fib_trie").ok()?;
     let lines: Vec<&str> = table.lines().map(str::trim).collect();

@@ -1,4 +1,4 @@
-//! MULTI and EXEC at the Redis door.
+//! Tests of MULTI, EXEC and WATCH.
 
 use crate::cluster::{Cluster, ONE, THREE, until};
 use crate::resp::transcript;
@@ -168,7 +168,7 @@ fn a_transaction_sets_how_long_values_live() {
     );
 }
 
-/// The number of the last write of a key, among all of its partition.
+/// Returns the sequence number of a key's last write, which counts all writes in its partition.
 fn last_write(redis: &mut Redis, key: &str) -> u64 {
     let shown = redis.ask(&format!("GRAMME.GET {key}"));
     let dot = shown.split(' ').skip_while(|word| *word != "[[id").nth(1);
@@ -218,7 +218,7 @@ fn a_transaction_that_cannot_be_written_leaves_nothing() {
     assert!(refused.starts_with("-TRYAGAIN ") && refused.ends_with("(outcome=not_applied)"), "{refused}");
 }
 
-/// The old value once came back, or its type stood in the way.
+/// Regression test: the old value used to come back, or its type caused an error.
 #[test]
 fn a_key_that_expires_at_once_can_be_written_again_in_the_same_transaction() {
     let cluster = Cluster::start(&ONE);
@@ -239,7 +239,7 @@ fn a_key_that_expires_at_once_can_be_written_again_in_the_same_transaction() {
     }
 }
 
-/// SETNX once overwrote a watched key if it came after a command that was refused.
+/// Regression test: SETNX used to overwrite a watched key if it came after a refused command.
 #[test]
 fn each_part_of_a_transaction_sees_what_the_watched_key_holds() {
     let cluster = Cluster::start(&ONE);
@@ -265,7 +265,7 @@ fn each_part_of_a_transaction_sees_what_the_watched_key_holds() {
     );
 }
 
-/// The empty part before DBSIZE once used up the WATCH, and updates were lost.
+/// Regression test: the empty part before DBSIZE used to consume the WATCH, so updates were lost.
 #[test]
 fn watch_protects_a_write_behind_a_command_that_divides_the_transaction() {
     let cluster = Cluster::start(&THREE);

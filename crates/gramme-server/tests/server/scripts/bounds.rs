@@ -1,4 +1,4 @@
-//! Short commands that ask for huge replies or much work, and the cursors of large collections.
+//! Tests of short commands that demand huge replies or much work, and of cursors over large collections.
 
 use super::say;
 use crate::cluster::{Cluster, ONE, THREE};

@@ -1,4 +1,4 @@
-//! Commands without keys in scripts.
+//! Tests of keyless commands in scripts.
 
 use super::say;
 use crate::cluster::{Cluster, ONE, THREE, until};

@@ -1,4 +1,4 @@
-//! Scripts that all nodes know.
+//! Tests of the script cache, which all nodes share.
 
 use super::say;
 use crate::cluster::{Cluster, THREE, until};
@@ -17,7 +17,7 @@ fn every_node_knows_a_loaded_script_until_it_is_flushed() {
         assert_eq!(at(&cluster, node, &["EVALSHA", &name, "0", "a"]), "a", "after its restart");
     }
 
-    // A node asks the others for a script that was only evaluated, also in a transaction.
+    // A node fetches from its peers a script that was only run with EVAL, even inside a transaction.
     let evaluated = at(&cluster, 0, &["EVAL", "return redis.sha1hex('return 7')", "0"]);
     assert_eq!(at(&cluster, 0, &["EVAL", "return 7", "0"]), ":7");
     let mut redis = Redis::connect(cluster.resp(1));
