@@ -1,4 +1,4 @@
-//! Decides whether a client may make its request, and writes the audit log.
+//! Authenticates and authorizes HTTP requests, and writes the audit log.
 
 use super::problem::Problem;
 use super::routes::{self, Needs, Order, Route};
@@ -22,7 +22,7 @@ use gramme_core::Key;
 use gramme_core::gossip::user::Right;
 use std::sync::Arc;
 
-/// Refuses a request that its client may not make, or with `Gramme-` headers that no code reads.
+/// Rejects a request that the client is not allowed to make, or that has unknown `Gramme-` headers.
 pub(super) fn admit<B>(service: &Service, request: &axum::http::Request<B>) -> Result<(), Problem> {
     refuse_other_sites(request)?;
     let is_closed = service.cluster.users.stranger(service.token.as_ref()).is_none();
@@ -36,8 +36,8 @@ pub(super) fn admit<B>(service: &Service, request: &axum::http::Request<B>) -> R
     input::check_headers(request.headers())
 }
 
-/// Refuses a change that a page of another site has a browser send. Browsers ask nobody before they send a form, so without
-/// this any page could delete a bucket of a cluster that needs no token.
+/// CSRF protection: rejects a write that a page from another site triggered. Browsers send forms without a preflight, so otherwise any page
+/// could delete a bucket in a cluster that needs no token.
 fn refuse_other_sites<B>(request: &axum::http::Request<B>) -> Result<(), Problem> {
     if request.method().is_safe() || !is_cross_site(request.headers()) {
         return Ok(());
@@ -46,9 +46,9 @@ fn refuse_other_sites<B>(request: &axum::http::Request<B>) -> Result<(), Problem
     Err(Problem::refused(StatusCode::FORBIDDEN, "forbidden", detail))
 }
 
-/// Whether a page of another site has sent a request. Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback addresses;
-/// elsewhere `Origin` must name the host that the browser has asked. A proxy may have replaced that host, so `Gramme-` headers
-/// count as proof too: a browser sends them to another site only after a CORS preflight, which no node grants.
+/// Whether a page from another site sent this request. Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback addresses; elsewhere
+/// `Origin` must match the requested host. A proxy may have rewritten that host, so `Gramme-` headers also count as proof: a browser sends
+/// them cross-site only after a CORS preflight, which no node allows.
 fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         return site == "cross-site";
@@ -68,7 +68,7 @@ pub(super) fn may_read(service: &Service, headers: &HeaderMap, key: &Key) -> boo
     who(service, headers).is_some_and(|who| who.may_with(Right::Read, key.bucket(), key.key()))
 }
 
-/// Returns who sends a request with these headers; `None` if the headers hold no valid token.
+/// Identifies the sender of a request. Returns `None` if the headers have no valid credentials.
 pub(super) fn who(service: &Service, headers: &HeaderMap) -> Option<Who> {
     let is_peer = || {
         let proof = headers.get(node_auth::HEADER)?;
@@ -77,7 +77,7 @@ pub(super) fn who(service: &Service, headers: &HeaderMap) -> Option<Who> {
     who_of(&service.cluster.users, service.token.as_ref(), headers).or_else(is_peer)
 }
 
-/// Returns which of these users sends a request with these headers, or the one with the token of the settings.
+/// Identifies the sender of a request among `users`, or as the holder of the configured `token`.
 pub(super) fn who_of(users: &Users, token: Option<&Token>, headers: &HeaderMap) -> Option<Who> {
     if let Some(anyone) = users.stranger(token) {
         return Some(anyone);
@@ -109,7 +109,7 @@ fn unknown<B>(service: &Service, request: &axum::http::Request<B>) -> Problem {
     Problem::refused(StatusCode::UNAUTHORIZED, "unauthorized", detail)
 }
 
-/// Refuses a request for which the client lacks the right. Requests that no route takes are answered by the router.
+/// Rejects a request for which the client lacks permission. Requests that match no route are left to the router.
 fn permit(service: &Service, who: &Who, method: &Method, uri: &Uri) -> Result<(), Problem> {
     let Some(route) = routes::find(method, uri) else { return Ok(()) };
     let (right, keys) = match route.needs {
@@ -148,7 +148,7 @@ fn forbidden(who: &Who, right: Right, bucket: Option<&str>) -> Problem {
     )
 }
 
-/// Carries out an order, and writes who gave it, and its outcome, into the audit log.
+/// Runs an admin command, and records its user and outcome in the audit log.
 pub(super) async fn audited(
     State((service, route)): State<(Arc<Service>, &'static Route)>,
     request: Request,
@@ -163,7 +163,7 @@ pub(super) async fn audited(
         let Ok(read) = tokio::time::timeout(PATIENCE, read).await else {
             return Problem::silent().into_response();
         };
-        // Without a body the request is refused, as one with a body that is too large should be.
+        // An oversized body becomes an empty one, which the handler rejects.
         let read: Bytes = read.unwrap_or_default();
         ordered = format!(" {}", String::from_utf8_lossy(&read[..read.len().min(SHOWN_BYTES_MAX)]));
         Body::from(read)
@@ -173,7 +173,7 @@ pub(super) async fn audited(
     let response = next.run(Request::from_parts(parts, body)).await;
     let status = response.status();
     let target = shown(&service.cluster.users, route, &uri, status.is_success());
-    // People also give a whole token in the place of its id.
+    // Users sometimes pass a full token instead of its id, and it must not be logged.
     if !status.is_success() && ordered.contains("remove_token") {
         ordered.clear();
     }
@@ -183,7 +183,7 @@ pub(super) async fn audited(
     response
 }
 
-/// Returns the target of an order as the audit log may show it.
+/// Returns an admin command's target in a form that is safe for the audit log.
 fn shown(users: &Users, route: &Route, uri: &Uri, is_done: bool) -> String {
     let named = route.path.split_once("{user}").and_then(|(before, _)| uri.path().strip_prefix(before));
     let Some(named) = named else { return uri.to_string() };
@@ -191,7 +191,7 @@ fn shown(users: &Users, route: &Route, uri: &Uri, is_done: bool) -> String {
     format!("/v1/users/{}{rest}", crate::users::name_for_log(users, name, is_done))
 }
 
-/// How many bytes of an order's body the audit log has.
+/// The maximum number of body bytes in an audit log entry.
 const SHOWN_BYTES_MAX: usize = 1 << 10;
 
 #[cfg(test)]

@@ -1,18 +1,18 @@
-//! What a person who opens an answer in a browser needs: the browser shows text instead of saving it as a file, and a
-//! stored page cannot act for the person who opens it.
+//! Adapts responses to browsers: text is displayed rather than downloaded, and a stored page cannot act on behalf of the person who opens
+//! it.
 //!
-//! Invariant: no stored value runs as a script. Values have the same origin as the dashboard, which holds a token.
+//! Invariant: no stored value runs as a script. Values share their origin with the dashboard, which holds a token.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
 
-/// Whether a browser asks for this, to show it to a person. Scripts and other programs do not ask for pages.
+/// Whether the request is a browser's page navigation. Scripts and other programs do not ask for HTML.
 pub(super) fn asks(headers: &HeaderMap) -> bool {
     let mut accept = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     accept.any(|value| value.contains("text/html"))
 }
 
-/// Makes a browser show lists and metrics, which it would save.
+/// Makes a browser display listings and metrics instead of downloading them.
 pub(super) fn show(response: &mut Response<Body>) {
     let headers = response.headers_mut();
     let media = headers.get(header::CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
@@ -22,7 +22,7 @@ pub(super) fn show(response: &mut Response<Body>) {
     }
 }
 
-/// Makes a browser show a value that is text, if its type does not say what it is. `curl -d` stores such values.
+/// Makes a browser display a text value that has only a generic content type, such as one stored by `curl -d`.
 pub(super) fn show_value(headers: &mut HeaderMap, value: &[u8]) {
     let media = headers.get(header::CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
     if UNTYPED.iter().any(|untyped| untyped.as_bytes() == media) && is_text(value) {
@@ -30,7 +30,7 @@ pub(super) fn show_value(headers: &mut HeaderMap, value: &[u8]) {
     }
 }
 
-/// Forbids browsers to run anything in an answer that holds what users have stored, and to guess its type.
+/// Disables scripts and content sniffing for a response that contains user data.
 pub(super) fn disarm(headers: &mut HeaderMap) {
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; script-src 'none'"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
@@ -41,9 +41,9 @@ fn is_text(value: &[u8]) -> bool {
     std::str::from_utf8(value).is_ok() && !value.iter().any(is_control)
 }
 
-/// Types of text that browsers save as files.
+/// Text types that browsers download instead of displaying.
 const SAVED: [&str; 2] = ["application/x-ndjson", "application/openmetrics-text"];
-/// Types that clients send if their user named none.
+/// The types that clients send when the user specifies none.
 const UNTYPED: [&str; 2] = ["application/octet-stream", "application/x-www-form-urlencoded"];
 const PLAIN_TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const NO_SNIFF: HeaderValue = HeaderValue::from_static("nosniff");

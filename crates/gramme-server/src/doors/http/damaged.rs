@@ -1,4 +1,4 @@
-//! Damaged heads of requests: each part is refused with a problem that can be sent, or read.
+//! Fuzzes request heads: each part must either parse, or be rejected with a valid problem.
 
 use super::data::attributes;
 use super::data::conditions::Conditions;
@@ -12,7 +12,7 @@ use crate::users::grants;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use gramme_core::{Context, Key, Layout};
 
-/// Reads a head that hyper has taken apart: the target stands in the first line, and then a header in each.
+/// Splits the input into a request head, as hyper would: the target on the first line, then one header per line.
 fn head(input: &[u8]) -> Option<(Uri, HeaderMap)> {
     let mut lines = input.split(|byte| *byte == b'\n');
     let uri = Uri::try_from(lines.next()?).ok()?;
@@ -26,7 +26,7 @@ fn head(input: &[u8]) -> Option<(Uri, HeaderMap)> {
     Some((uri, headers))
 }
 
-/// Reads all parts of a head. Returns the problems with it.
+/// Parses every part of a head, and returns the problems found.
 fn problems(uri: &Uri, headers: &HeaderMap, layout: &Layout) -> Vec<Problem> {
     let key = Key::new("b", b"k").unwrap();
     let read_text = |name: &str, read: &dyn Fn(&str) -> Result<(), Problem>| {

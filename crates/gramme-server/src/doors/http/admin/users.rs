@@ -1,5 +1,5 @@
-//! Answers `/v1/users`: shows, adds, changes and removes users. Only a request that makes a token gets it; afterwards
-//! nobody can read it any more.
+//! Handles `/v1/users`: lists, adds, changes and removes users. A token is returned only by the request that creates it, and cannot be read
+//! afterwards.
 
 pub(crate) mod restore;
 
@@ -17,8 +17,8 @@ use gramme_core::gossip::user::{Grant, TokenHash, User};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-/// Answers `GET /v1/users` with all users, in order of name, and whether the cluster lets in anybody without a token.
-/// With `?tokens=whole` it gives the whole hashes of their tokens, for a backup.
+/// `GET /v1/users`: returns all users sorted by name, and whether the cluster accepts clients without a token. With `?tokens=whole`,
+/// includes the full token hashes, for a backup.
 pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Result<Json<Value>, Problem> {
     let to_json = match input::query(&parts.uri, &["tokens"])?.pop() {
         None => to_json,
@@ -33,7 +33,7 @@ pub(crate) async fn all(State(service): State<Arc<Service>>, parts: Parts) -> Re
     Ok(Json(json!({ "users": users, "open": is_open })))
 }
 
-/// Answers `GET /v1/users/{user}`.
+/// `GET /v1/users/{user}`.
 pub(crate) async fn get(
     State(service): State<Arc<Service>>,
     Path(name): Path<String>,
@@ -44,8 +44,8 @@ pub(crate) async fn get(
     Ok(Json(to_json(&known.name, &known.user)))
 }
 
-/// Answers `POST /v1/users/{user}`: adds or changes a user, as the body says, and returns the user. If the body asks
-/// for a token, the answer has it.
+/// `POST /v1/users/{user}`: adds or changes a user as the body specifies, and returns the user. The response includes a new token if the
+/// body requests one.
 pub(crate) async fn post(
     State(service): State<Arc<Service>>,
     Path(name): Path<String>,
@@ -67,7 +67,7 @@ pub(crate) async fn post(
     Ok(Json(user))
 }
 
-/// Answers `POST /v1/users/{user}/remove`. The method is not `DELETE` for the same reason as with buckets.
+/// `POST /v1/users/{user}/remove`. The method is not `DELETE`, for the same reason as with buckets.
 pub(crate) async fn remove(
     State(service): State<Arc<Service>>,
     Path(name): Path<String>,
@@ -82,14 +82,14 @@ pub(crate) async fn remove(
     Ok(Json(json!({ "user": name, "removed": true })))
 }
 
-/// The changes that a body asks for.
+/// The changes to a user that a request body specifies.
 struct Wanted {
     /// Whether the user must not exist yet. Otherwise it must.
     add: bool,
     grant: Vec<Grant>,
     revoke: Vec<Grant>,
     token: bool,
-    /// The beginning of a token's hash.
+    /// A prefix of the token's hash.
     remove_token: Option<String>,
 }
 
@@ -179,7 +179,7 @@ impl From<Unchanged> for Problem {
 
 const EXAMPLE: &str = "{\"add\": true, \"grant\": [\"read:carts\"], \"token\": true}";
 const OPTIONS: [&str; 5] = ["add", "grant", "revoke", "token", "remove_token"];
-/// How many digits of a token's hash name it.
+/// The minimum number of hash digits that identify a token.
 const ID_DIGITS_MIN: usize = 8;
 
 #[cfg(test)]

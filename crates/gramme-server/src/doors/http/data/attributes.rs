@@ -1,5 +1,5 @@
-//! Stores the headers that describe a value together with the value, and adds them to the answers of reads:
-//! `Gramme-Meta-*`, and the HTTP headers that describe a body.
+//! Stores the headers that describe a value along with it, and returns them on reads: `Gramme-Meta-*`, and the HTTP headers that describe a
+//! body.
 //!
 //! `Content-Encoding` and similar headers are stored as metadata, for example as `http-content-encoding`. So the Redis
 //! door, backups and older nodes handle them like other metadata.
@@ -22,8 +22,7 @@ pub(crate) fn read(headers: &HeaderMap) -> Result<Vec<(Bytes, Bytes)>, Problem> 
     let mut meta = Vec::new();
     for (name, value) in headers {
         let Some(rest) = name.as_str().strip_prefix(META_PREFIX) else { continue };
-        // Skips metadata that the request also has as an HTTP header. A client that sends back all headers of an answer
-        // sends both.
+        // Skip metadata that the request also has as an HTTP header. A client that echoes all response headers sends both.
         if !OF_BODY.iter().any(|(header, kept)| *kept == rest && headers.contains_key(header)) {
             meta.push((Bytes::copy_from_slice(rest.as_bytes()), Bytes::copy_from_slice(value.as_bytes())));
         }
@@ -40,7 +39,7 @@ pub(crate) fn read(headers: &HeaderMap) -> Result<Vec<(Bytes, Bytes)>, Problem> 
     Ok(meta)
 }
 
-/// Writes the metadata of a value into the headers of an answer.
+/// Adds a value's metadata to the response headers.
 pub(crate) fn write(headers: &mut HeaderMap, meta: &[(Bytes, Bytes)]) {
     for (name, value) in meta {
         let Ok(value) = HeaderValue::from_bytes(value) else { continue };
@@ -53,7 +52,7 @@ pub(crate) fn write(headers: &mut HeaderMap, meta: &[(Bytes, Bytes)]) {
     }
 }
 
-/// Returns a warning if a proxy with its usual settings would drop or refuse some of this metadata.
+/// Returns a warning if a proxy with default settings would drop or reject some of this metadata.
 pub(crate) fn warning(meta: &[(Bytes, Bytes)]) -> Option<String> {
     let is_plain = |name: &Bytes| name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
     let odd = meta.iter().map(|(name, _)| name).find(|name| !is_plain(name));
@@ -74,8 +73,7 @@ pub(crate) fn warning(meta: &[(Bytes, Bytes)]) -> Option<String> {
     (!warnings.is_empty()).then(|| warnings.join("; "))
 }
 
-/// The size of the other headers of an answer. Most of it is the context, which grows with the number of nodes that
-/// wrote the key.
+/// The estimated size of a response's other headers. Most of it is the context, which grows with the number of nodes that wrote the key.
 const BESIDES_BYTES: usize = 1 << 10;
 pub(crate) const META_PREFIX: &str = "gramme-meta-";
 /// The HTTP headers that belong to the value, and the names under which they are stored as metadata.

@@ -1,9 +1,8 @@
-//! Reads `If-Match` and `If-None-Match` (RFC 9110, section 13): lists, `*`, weak tags, and the order in which the two
-//! headers are checked.
+//! Parses and evaluates `If-Match` and `If-None-Match` (RFC 9110, section 13), including lists, `*`, weak tags, and the order in which the
+//! two headers are checked.
 //!
-//! Gramme sends only strong tags. If a proxy compresses an answer, it makes the tag weak or appends the coding to it,
-//! and the client sends the changed tag back. The changed tag counts as the original. Otherwise no write through such a
-//! proxy could ever have a condition.
+//! Gramme sends only strong tags. A proxy that compresses a response makes the tag weak or appends the content coding, and the client sends
+//! the altered tag back. It is treated as the original, because otherwise conditional writes could never succeed through such a proxy.
 
 use crate::doors::http::problem::Problem;
 use axum::http::{HeaderMap, HeaderName, header};
@@ -22,7 +21,7 @@ pub(crate) struct Conditions {
 enum Tags {
     /// `*`: the key has any value.
     Any,
-    /// The key has one of these tags. Tags that Gramme did not make are left out, since no key has them.
+    /// The key has one of these tags. Tags that Gramme did not generate are omitted, since no key can have them.
     Of(Vec<u64>),
 }
 
@@ -40,19 +39,19 @@ impl Looks {
         Looks { has_value: record.values(now_ms).next().is_some(), tag }
     }
 
-    /// Returns the properties of an answer that has this tag and is about no key.
+    /// Returns the state of a resource that has this tag and is not a key.
     pub(crate) fn tagged(tag: u64) -> Looks {
         Looks { has_value: true, tag: Some(tag) }
     }
 
-    /// Returns the condition that holds only while the key looks like this.
+    /// Returns a condition that holds only while the key is in this state.
     pub(super) fn exactly(self) -> Expect {
         self.tag.map_or(Expect::Absent, Expect::Tag)
     }
 }
 
 impl Conditions {
-    /// Reads the conditions of a write. `If-Unmodified-Since` is ignored beside `If-Match`, and refused without it.
+    /// Parses the conditions of a write. `If-Unmodified-Since` is ignored alongside `If-Match`, and rejected without it.
     pub(crate) fn of_write(headers: &HeaderMap) -> Result<Conditions, Problem> {
         let conditions = Conditions {
             matches: tags(headers, &header::IF_MATCH)?,
@@ -66,7 +65,7 @@ impl Conditions {
         Ok(conditions)
     }
 
-    /// Reads the conditions of a read. Invalid headers are ignored.
+    /// Parses the conditions of a read. Invalid headers are ignored.
     pub(crate) fn of_read(headers: &HeaderMap) -> Conditions {
         Conditions {
             matches: tags(headers, &header::IF_MATCH).unwrap_or_default(),
@@ -74,8 +73,8 @@ impl Conditions {
         }
     }
 
-    /// Reads which values a client has already, for an answer that would have several. Only their tags count there: with `*`
-    /// a client would not learn that there are several.
+    /// Parses the conditions for a response with siblings. Only explicit tags in `If-None-Match` count: with `*`, the client would never
+    /// learn that there are siblings.
     pub(super) fn of_conflict(headers: &HeaderMap) -> Conditions {
         let tags = Conditions::of_read(headers).none_match;
         Conditions { matches: None, none_match: tags.filter(|tags| *tags != Tags::Any) }
@@ -161,7 +160,7 @@ fn ours(opaque: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok().filter(|_| is_tag)
 }
 
-/// The codings that Apache and Caddy append to the tag of a compressed answer.
+/// The content codings that Apache and Caddy append to the tag of a compressed response.
 const CODINGS: [&str; 4] = ["gzip", "br", "zstd", "deflate"];
 
 #[cfg(test)]

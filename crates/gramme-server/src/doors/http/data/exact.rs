@@ -1,5 +1,5 @@
-//! Serves requests with `Gramme-Exact: 1`, which read and write values in the [exact form](crate::exact). Other reads
-//! get a collection as JSON text, with a warning if that text cannot hold all its bytes.
+//! Serves requests with `Gramme-Exact: 1`, which read and write values in the [exact form](crate::exact). Other reads get a collection as
+//! JSON text, with a warning if that text cannot represent all its bytes.
 
 use super::kv::{Write, answer};
 use super::output;
@@ -67,7 +67,7 @@ pub(super) fn replace_with_view(record: &mut Record) -> Option<&'static str> {
     is_escaped.get().then_some(ESCAPED)
 }
 
-/// Answers a `PUT` whose body is a value in the exact form.
+/// Handles a `PUT` whose body is a value in the exact form.
 pub(crate) async fn put(
     service: &Arc<Service>,
     mut write: Write,

@@ -1,5 +1,4 @@
-//! Answers `PATCH` of a key with a JSON object: sets and removes fields of a hash, and leaves the others alone (JSON Merge Patch,
-//! RFC 7396).
+//! Handles `PATCH` with a JSON object: sets and removes fields of a hash, leaving the others unchanged (JSON Merge Patch, RFC 7396).
 
 use super::kv::{PREFIX, Write, answer};
 use crate::doors::http::input;
@@ -42,7 +41,7 @@ pub(crate) async fn patch(
     answer(&service, &write, write.put(op, Bytes::new(), Vec::new(), ttl_ms, None)).await
 }
 
-/// A number keeps its text, since a float would round it.
+/// Converts one JSON member into an edit. A number keeps its original text, since a float would round it.
 fn edit((name, value): (String, &RawValue)) -> Result<Edit, Problem> {
     let json = value.get();
     let to = match serde_json::from_str::<Option<String>>(json) {

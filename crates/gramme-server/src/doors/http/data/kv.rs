@@ -1,4 +1,4 @@
-//! Answers `/v1/kv/{bucket}/{key}`: reads, writes and deletes a key, or adds to the number under it.
+//! Handles `/v1/kv/{bucket}/{key}`: reads, writes or deletes a key, or adds to its counter.
 
 use super::attributes;
 use super::conditions::{Conditions, Looks};
@@ -27,7 +27,7 @@ use gramme_node::request::{self, Got};
 use gramme_wire::{Done, Failure, Op, Put, Reason};
 use std::sync::Arc;
 
-/// Answers `GET` and `HEAD`.
+/// Handles `GET` and `HEAD`.
 pub(crate) async fn get(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -49,18 +49,18 @@ pub(crate) async fn get(
                 return Ok::<_, Problem>(show(&service, &key, got, form, request.headers()));
             }
             wait.for_change(&service, &key, got).await;
-            // The user may have lost the right meanwhile.
+            // The user may have lost permission in the meantime.
             admit(&service, &request)?;
         }
     };
-    // Boxed, so that other reads need no room for it.
+    // Boxed, to keep the future small for other reads.
     let mut response = Box::pin(answer).await.into_response();
     output::put(response.headers_mut(), "preference-applied", &format!("wait={}", wait.seconds));
     response.extensions_mut().insert(Waited(wait.waited));
     Ok(response)
 }
 
-/// Answers `PUT`.
+/// Handles `PUT`.
 pub(crate) async fn put(
     State(service): State<Arc<Service>>,
     request: Request,
@@ -84,7 +84,7 @@ pub(crate) async fn put(
     Ok(response)
 }
 
-/// Answers `DELETE`. Without a context it reads the key first, and deletes what it has read.
+/// Handles `DELETE`. Without a context, reads the key first and deletes the versions that it read.
 pub(crate) async fn delete(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -105,7 +105,7 @@ pub(crate) async fn delete(
     answer(&service, &write, put).await
 }
 
-/// Answers `POST` with `?add=5`: adds to the number under the key, and returns the sum as text.
+/// Handles `POST` with `?add=5`: adds to the key's counter, and returns the sum as text.
 pub(crate) async fn add(
     State(service): State<Arc<Service>>,
     parts: Parts,
@@ -229,9 +229,8 @@ async fn send(service: &Service, write: &Write, put: Put) -> Result<Option<Respo
     }
 }
 
-/// Sends a write whose conditions a coordinator cannot check alone. This function reads the key and checks the
-/// conditions itself. Then it sends the write with the condition that the key has not changed since. If another client
-/// has written the key meanwhile, it begins again.
+/// Sends a write whose conditions the coordinator cannot check alone. Reads the key and checks them here, then writes on the condition that
+/// the key has not changed since. Retries if another client wrote in between.
 async fn look_and_send(
     service: &Service,
     write: &Write,
@@ -253,11 +252,10 @@ async fn look_and_send(
     Ok(None)
 }
 
-/// Makes the answer for a condition that does not hold. It has the key's ETag and context, so that the writer can
-/// decide anew.
+/// Builds the response for a failed condition. It includes the key's ETag and context, so that the writer can decide again.
 async fn unexpected(service: &Service, write: &Write, problem: Problem) -> Response<Body> {
     let mut response = problem.into_response();
-    // If the key cannot be read, the answer has no ETag and no context.
+    // If the key cannot be read, the response has no ETag or context.
     let Ok(mut got) = read(service, &write.key, write.consistency, None, false).await else {
         return response;
     };
@@ -288,7 +286,7 @@ fn written(service: &Service, write: &Write, done: &Done) -> Response<Body> {
     output::put(headers, "gramme-context", &output::token(service, &done.context, &write.key));
     output::put(headers, "gramme-siblings", &done.siblings.to_string());
     output::put_acks(headers, done.acks, done.buffered, &done.explain);
-    // Gives an ETag only if the key has no siblings, since its tag would stand for all of them.
+    // Send an ETag only if the key has no siblings, since the tag would cover all of them.
     if done.siblings == 1 && done.dot.n > 0 {
         output::put(headers, "etag", &output::etag_of_one(done.dot));
     }
@@ -303,7 +301,7 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
     let warning = if form == Form::Exact { None } else { exact::replace_with_view(&mut got.record) };
     let view = got.record.view(got.mode, now_ms);
     let values = output::shown(&got.record, got.mode, now_ms);
-    // If the key was never written, there is no context to give back.
+    // A key that was never written has no context.
     let context = (view != View::Missing).then(|| output::token(service, &got.context, key));
     let etag = output::etag(&got.record);
     let status = match values.len() {
@@ -384,5 +382,5 @@ fn show(service: &Service, key: &Key, mut got: Got, form: Form, asked: &HeaderMa
 }
 
 pub(crate) const PREFIX: &str = "/v1/kv/";
-/// The parameter that says what to add to a number.
+/// The query parameter with the amount to add to a counter.
 pub(crate) const ADD: &str = "add";

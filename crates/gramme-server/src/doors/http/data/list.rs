@@ -1,8 +1,7 @@
-//! Answers `GET /v1/kv/{bucket}` with every key of a bucket, one JSON object a line, streamed from one partition after
-//! the other.
+//! Handles `GET /v1/kv/{bucket}`: streams every key of a bucket as one JSON object per line, partition by partition.
 //!
-//! The list is ordered by partition, and then by key. The order is the same at every node and at every time, so that a
-//! client can continue a list with `after`.
+//! The list is ordered by partition, then by key. That order is stable across nodes and over time, so a client can resume a listing with
+//! `after`.
 
 use super::exact::{self, ExactSibling};
 use super::output;
@@ -39,7 +38,7 @@ pub(crate) async fn list(
         return super::kv::get(State(service), parts).await;
     }
     let asked = ListOptions::of(&service, &parts)?;
-    // If the first page fails, the answer is an error and not a list.
+    // If the first page fails, respond with an error rather than a list.
     let first = asked.page(&service, asked.first, asked.after.clone()).await?;
     let (lines, written) = mpsc::channel(CHUNKS_MAX);
     let sends_heartbeats = asked.exact;
@@ -67,7 +66,7 @@ struct ListOptions {
     values: bool,
     /// Whether values are in the exact form.
     exact: bool,
-    /// Whether the list has only keys with several values.
+    /// Whether to list only keys with siblings.
     conflicts: bool,
     consistency: Consistency,
 }
@@ -122,7 +121,7 @@ impl ListOptions {
         partition: PartitionId,
         after: Option<Bytes>,
     ) -> Result<Listed, Problem> {
-        // Of many keys, few have several values.
+        // Few keys have siblings, so the limit does not bound the number of keys to scan.
         let keys_max = if self.conflicts { u64::MAX } else { self.limit };
         let listing = Listing {
             bucket: &self.bucket,
@@ -251,7 +250,7 @@ impl ListWriter {
         }
     }
 
-    /// Returns the lines of a page. A large page is rendered on another thread, so that the shard goes on serving.
+    /// Returns the lines of a page. A large page is rendered on another thread, so that the shard keeps serving.
     async fn chunk(&mut self, page: Result<Listed, Problem>) -> Result<String, Problem> {
         let listed = page?;
         let bytes: usize = listed.entries.iter().map(|(_, record)| record.content_bytes()).sum();

@@ -1,4 +1,4 @@
-//! Writes records as HTTP answers: a single value with headers, and several values as JSON or multipart.
+//! Renders records as HTTP responses: a single value with headers, or siblings as JSON or multipart.
 
 use super::attributes;
 use crate::keys::written_at;
@@ -57,7 +57,7 @@ pub(crate) fn put(headers: &mut HeaderMap, name: &'static str, text: &str) {
     }
 }
 
-/// Adds the headers that say how many nodes answered, and the steps of the request if the client asked for them.
+/// Adds the headers with the number of acks, and the request's steps if the client asked for them.
 pub(super) fn put_acks(headers: &mut HeaderMap, acks: Acks, buffered: bool, explain: &[String]) {
     put(headers, "gramme-acks", &format!("{acks}{}", if buffered { "; buffered" } else { "" }));
     for line in explain {

@@ -1,8 +1,7 @@
-//! Answers `POST /v1/users`, which restores the users of a backup. Users that the cluster has, or has removed, stay as
-//! they are.
+//! Handles `POST /v1/users`, which restores the users of a backup. Users that exist, or that were removed, are left unchanged.
 //!
-//! A cluster without a token and without users lets everybody in until it gets its first user. So it takes users only
-//! from a client that is an administrator among them: nobody else could finish the restore.
+//! A cluster with no token and no users is open to everyone until its first user is added. It therefore accepts the restore only from a
+//! client that is an administrator in the backup; anyone else would be locked out partway through.
 
 use super::grants;
 use crate::doors::http::admit::who_of;
@@ -36,7 +35,7 @@ struct Saved {
     tokens: Vec<String>,
 }
 
-/// Returns a user with the whole hashes of its tokens.
+/// Renders a user with the full hashes of its tokens.
 pub(super) fn to_json(name: &str, user: &User) -> Value {
     json!({
         "user": name,
@@ -46,7 +45,7 @@ pub(super) fn to_json(name: &str, user: &User) -> Value {
     })
 }
 
-/// Adds the users in the body that are new here. Returns the names of these, and of the others.
+/// Adds the users in the body that are new to this cluster. Returns the names that were added, and those that were skipped.
 pub(in crate::doors::http) async fn post(
     State(service): State<Arc<Service>>,
     request: Request,
@@ -61,7 +60,7 @@ pub(in crate::doors::http) async fn post(
     if service.cluster.users.stranger(service.token.as_ref()).is_some() {
         check_stays(&users, &parts.headers)?;
     }
-    // An open cluster takes an administrator first.
+    // An open cluster's first user must be an administrator.
     users.sort_by_key(|(_, user)| !can_enter(user));
     let (mut added, mut kept) = (Vec::new(), Vec::new());
     for (name, user) in users {
@@ -98,7 +97,7 @@ impl Saved {
     }
 }
 
-/// Refuses users among whom the client is no administrator.
+/// Fails unless the client is an administrator among `users`.
 fn check_stays(users: &[(String, User)], headers: &HeaderMap) -> Result<(), Problem> {
     if users.is_empty() {
         return Ok(());
@@ -128,7 +127,7 @@ fn can_enter(user: &User) -> bool {
     user.is_admin() && !user.tokens.is_empty()
 }
 
-/// How many administrators a refusal names.
+/// The maximum number of administrators that the error lists.
 const NAMES_MAX: usize = 5;
 
 #[cfg(test)]
