@@ -5,7 +5,7 @@
 use gramme_client::{Bucket, Client, Error, Options};
 use std::collections::BTreeMap;
 
-/// The items by the ids of their lines. A removed line stays as `None`, so that no other version brings it back.
+/// Items by line id. A removed line stays as `None`, so that merging with another sibling cannot bring it back.
 type Cart = BTreeMap<String, Option<String>>;
 
 fn merge(mut a: Cart, b: Cart) -> Cart {

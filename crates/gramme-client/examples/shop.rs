@@ -1,7 +1,7 @@
-//! One of the processes of `scripts/carts.py --with target/release/examples/shop`, which change shared carts while nodes fail.
+//! A worker for `scripts/carts.py --with target/release/examples/shop`. The workers update shared carts while nodes fail.
 //!
-//! Its arguments are the nodes, its number, how many updates it makes, and how many carts there are. Each line that it prints
-//! is JSON: how many updates it has made since the last line, and at the end what it has added and removed.
+//! The arguments are the nodes, the worker's number, the number of updates, and the number of carts. Each output line is JSON: the number
+//! of updates since the last line, and at the end what was added and removed.
 
 use gramme_client::{Bucket, Builder, Client};
 use serde_json::json;
@@ -31,7 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut longest = Duration::ZERO;
     let mut dice = number.parse::<u64>()?.wrapping_add(1) << 32;
     for made in 1..=updates {
-        // Chosen as if at random, and the same in each run.
+        // Pseudo-random, and the same in every run.
         dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let choice = dice >> 33;
         let (name, line) = (format!("cart-{}", choice % carts), format!("{number}-{made}"));

@@ -1,10 +1,10 @@
-//! Reads the addresses of nodes, as people write them and as nodes tell them.
+//! Parses node addresses, both those that users write and those that nodes advertise.
 
 use crate::error::Error;
 use hyper::Uri;
 use std::net::IpAddr;
 
-/// The schemes that nodes speak.
+/// The URL schemes that nodes support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scheme {
     Http,
@@ -12,8 +12,8 @@ pub(crate) enum Scheme {
 }
 
 impl Scheme {
-    /// Returns the scheme of addresses that have none. It is `https` if the caller has named any node with it, or has
-    /// given an authority and named no node with `http`. So a client that begins with TLS never leaves it.
+    /// Returns the scheme for addresses that have none. It is `https` if any given node uses it, or if the caller gave a CA and no node
+    /// uses `http`. So a client that starts with TLS never downgrades.
     pub(crate) fn of<S: AsRef<str>>(nodes: &[S], has_authority: bool) -> Scheme {
         let any = |scheme| nodes.iter().any(|node: &S| node.as_ref().trim_start().starts_with(scheme));
         if any("https://") || has_authority && !any("http://") { Scheme::Https } else { Scheme::Http }
@@ -49,8 +49,8 @@ pub(crate) fn base_of(node: &str, scheme: Scheme) -> Result<String, Error> {
     }
 }
 
-/// Returns whether an address that the node at `teller` has told may lead to the same machine from here. Nodes on one
-/// machine may have addresses such as `127.0.0.1`, which lead a client on another machine to itself.
+/// Returns whether an address reported by the node at `reporter` is usable from here. Nodes that share a machine may advertise addresses
+/// such as `127.0.0.1`, which would lead a remote client to itself.
 pub(crate) fn is_of_use(base: &str, teller: &str) -> bool {
     !is_loopback(base) || is_loopback(teller)
 }

@@ -1,4 +1,4 @@
-//! Sends a write that has failed once more, as exactly the same write.
+//! Resends a failed write, as exactly the same write.
 
 use crate::client::Client;
 use crate::error::Error;
@@ -7,14 +7,14 @@ use gramme_core::Outcome;
 use std::fmt;
 use std::sync::Arc;
 
-/// A write that has failed, and the client that has sent it.
+/// A failed write, and the client that sent it.
 pub(crate) struct Again {
     client: Client,
     ask: Ask,
 }
 
 impl Error {
-    /// Lets the caller send this write again.
+    /// Attaches the write to the error, so that the caller can resend it.
     pub(crate) fn with_again(mut self, client: &Client, mut ask: Ask) -> Error {
         if ask.once && self.outcome != Outcome::NotApplied {
             return self;
@@ -24,9 +24,9 @@ impl Error {
         self
     }
 
-    /// Sends exactly the write that failed once more, under the same request id. The cluster makes it only once, also if
-    /// the first one did arrive; it remembers the id for 30 minutes. If no write has failed, returns this error again. So it
-    /// does after an addition without a name that may have counted.
+    /// Resends the failed write with the same request id. The cluster applies it only once, even if the first attempt arrived; it remembers
+    /// the id for 30 minutes. Returns this error again if it did not come from a write, or came from an addition without a request id that
+    /// may have been applied.
     pub async fn again(&self) -> Result<(), Error> {
         match &self.again {
             Some(again) => again.client.write(again.ask.clone()).await.map(drop),

@@ -1,4 +1,4 @@
-//! Reads what a node answers.
+//! Reads a node's HTTP response.
 
 use crate::patience::{ANSWER_SLACK_MS, transfer};
 use crate::trust;
@@ -11,7 +11,7 @@ use hyper::header::HeaderMap;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// A node's answer with its whole body.
+/// A response with its complete body.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
@@ -22,7 +22,7 @@ pub(crate) struct Answer {
     pub(crate) retried: bool,
 }
 
-/// A node's answer of which the client has read only the head.
+/// A response whose body has not been read yet.
 pub(crate) struct Opened {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
@@ -30,8 +30,8 @@ pub(crate) struct Opened {
     pub(crate) node: String,
 }
 
-/// Reads a whole body, and refuses one that is longer than any that a node sends. The time limit is `until`, plus the
-/// time that a body of this length needs.
+/// Reads the entire body, and rejects one that is longer than any node would send. The time limit is `deadline`, plus the transfer time for
+/// a body of this length.
 pub(crate) async fn read_whole(opened: Opened, until: Instant) -> Result<Answer, String> {
     let Opened { status, headers, mut body, node } = opened;
     let expected = body.size_hint().lower();
@@ -44,7 +44,7 @@ pub(crate) async fn read_whole(opened: Opened, until: Instant) -> Result<Answer,
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|e| format!("the connection broke: {}", root_cause(&e)))?;
             if let Ok(part) = frame.into_data() {
-                // Returns a body that came in one frame without a copy.
+                // Avoids a copy if the body came in one frame.
                 if bytes.is_empty() && body.is_end_stream() {
                     return Ok(part);
                 }
@@ -77,6 +77,5 @@ pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     }
 }
 
-/// The largest answer that the client reads whole: 100 siblings or 4 values of the largest size, as base64 with
-/// escapes.
+/// The largest response that the client buffers: 100 siblings, or 4 values of the maximum size, as base64 with escapes.
 const ANSWER_BYTES_MAX: u64 = 8 * VALUE_BYTES_MAX as u64 + (64 << 20);

@@ -1,4 +1,4 @@
-//! Reads whole records from the cluster for a backup, and restores them.
+//! Reads complete records from the cluster for a backup, and restores them.
 
 use crate::client::Client;
 use crate::error::Error;
@@ -18,30 +18,28 @@ pub struct Records {
     pub rows: Bytes,
     /// The cursor of the next page; `None` if this was the last page.
     pub next: Option<String>,
-    /// A hash of the writes that the partition's homes have merged. If a later page has the same hash, nobody has
-    /// written in the partition in between. `None` if the homes have not merged the same writes.
+    /// A hash of the writes that the partition's homes have merged. If a later page has the same hash, the partition was not written in
+    /// between. `None` if the homes have not merged the same writes.
     pub seen: Option<String>,
 }
 
-/// The ways to restore the rows of a backup.
+/// The restore mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Back {
-    /// The cluster joins the records with its own. Values that were overwritten or deleted after the backup do not come
-    /// back.
+    /// Merges the records with the cluster's own. Values that were overwritten or deleted after the backup do not come back.
     Joined,
-    /// The cluster writes the values as new ones, but only to keys that have no value.
+    /// Stores the values as new writes, but only in keys that have no value.
     Anew,
-    /// The cluster writes the values as new ones, and they replace the values that are there.
+    /// Stores the values as new writes, which replace the existing values.
     Over,
-    /// The cluster writes nothing, and says how many keys `Over` would change.
+    /// A dry run: writes nothing, and reports how many keys `Over` would change.
     Look,
-    /// The cluster makes each key what its row shows, and deletes it if the row has only a tombstone. Keys that others have written
-    /// since stay as they are. See [`Restoring::of`].
+    /// Sets each key to its row's value, or deletes it if the row has only a tombstone. Keys that others have written since are left alone.
+    /// See [`Restoring::of`].
     Own,
 }
 
-/// One run of a restore. If a client sends the same rows twice in one run, the cluster writes them only once. In
-/// another run it writes them again.
+/// One run of a restore. Rows that are sent twice in the same run are written only once. Another run writes them again.
 #[derive(Clone, Debug)]
 pub struct Restoring {
     back: Back,
@@ -56,7 +54,7 @@ impl Restoring {
 }
 
 impl Restoring {
-    /// Begins a run of [`Back::Own`] for a store with this name. A later run for the same store changes what this one has written.
+    /// Begins a run of [`Back::Own`] for the store with this id. A later run for the same store may overwrite what this one wrote.
     pub fn of(store: u64) -> Result<Restoring, Error> {
         let run = fresh_request_id()?;
         Ok(Restoring { back: Back::Own, run: RequestId(u128::from(store) << 64 | u128::from(run.0 as u64)) })
@@ -64,8 +62,7 @@ impl Restoring {
 }
 
 impl Client {
-    /// Returns a page of one partition's whole records, for a backup. `after` is the [`Records::next`] of the previous
-    /// page.
+    /// Returns a page of one partition's complete records, for a backup. `after` is the previous page's [`Records::next`].
     pub async fn records(&self, partition: u16, after: Option<&str>) -> Result<Records, Error> {
         let mut path = format!("{RECORDS}?partition={partition}");
         if let Some(after) = after {
@@ -85,17 +82,15 @@ impl Client {
         Ok(Records { rows: answer.body, next, seen })
     }
 
-    /// Restores rows of a backup, as docs/http-operators.md describes it, and returns the rows that the cluster
-    /// could not store. With `anew`, the cluster writes the values as new ones to keys that have none. Otherwise values that
-    /// were overwritten or deleted after the backup do not come back. [`Client::give_back`] has more options, and writes a
-    /// row only once if it gets it twice in one run.
+    /// Restores rows of a backup (see docs/http-operators.md), and returns the rows that the cluster could not store. With `anew`, the
+    /// values are stored as new writes in keys that have no value. Otherwise, values that were overwritten or deleted after the backup do
+    /// not come back. [`Client::give_back`] has more options, and deduplicates rows within a run.
     pub async fn restore(&self, rows: Bytes, anew: bool) -> Result<Json, Error> {
         let back = if anew { Back::Anew } else { Back::Joined };
         self.give_back(rows, &Restoring::begin(back)?).await
     }
 
-    /// Restores rows of a backup, as docs/http-operators.md describes it. Returns how many keys that changed, and
-    /// which rows the cluster could not store.
+    /// Restores rows of a backup (see docs/http-operators.md). Returns how many keys changed, and which rows the cluster could not store.
     pub async fn give_back(&self, rows: Bytes, restoring: &Restoring) -> Result<Json, Error> {
         let query = match restoring.back {
             Back::Joined => "anew=0",

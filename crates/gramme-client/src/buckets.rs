@@ -1,4 +1,4 @@
-//! The client's calls for buckets: their names, their settings and their removal.
+//! Bucket operations: listing, settings and removal.
 
 use crate::client::Client;
 use crate::error::Error;
@@ -8,17 +8,17 @@ use serde_json::Value as Json;
 use std::time::Duration;
 
 impl Client {
-    /// Returns a bucket's settings, as docs/http-operators.md describes them.
+    /// Returns a bucket's settings; see docs/http-operators.md.
     pub async fn bucket(&self, bucket: &str) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, bucket_path("/v1/buckets", bucket)?)).await
     }
 
-    /// Changes those settings of a bucket that `settings` names, and returns all of them.
+    /// Changes the bucket settings named in `settings`, and returns all of the bucket's settings.
     pub async fn set_bucket(&self, bucket: &str, settings: &Json) -> Result<Json, Error> {
         self.json(&Ask::object(Method::PUT, bucket_path("/v1/buckets", bucket)?, settings)?).await
     }
 
-    /// Returns the buckets that have settings of their own, as docs/http-operators.md describes them.
+    /// Returns the buckets that have their own settings; see docs/http-operators.md.
     pub async fn buckets(&self) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, "/v1/buckets".to_string())).await
     }
@@ -32,8 +32,8 @@ impl Client {
         Ok(names.filter_map(Json::as_str).map(str::to_string).collect())
     }
 
-    /// Deletes all keys of a bucket and its settings, and returns how many keys there were. Keys that others write
-    /// meanwhile stay. If the call fails, some of the keys are deleted, and the next call deletes the others.
+    /// Deletes a bucket's keys and settings, and returns the number of keys. Keys that are written concurrently remain. A failed call may
+    /// have deleted some keys; call it again to delete the rest.
     pub async fn remove_bucket(&self, bucket: &str) -> Result<u64, Error> {
         let path = format!("{}/remove", bucket_path("/v1/buckets", bucket)?);
         let (mut deleted, mut after) = (0, "0".to_string());
@@ -50,5 +50,5 @@ impl Client {
     }
 }
 
-/// How long a node may take to go through all partitions, or to delete thousands of keys.
+/// How long a node may take to scan all partitions, or to delete thousands of keys.
 const WALK_TIME: Duration = Duration::from_secs(30);

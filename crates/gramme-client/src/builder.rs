@@ -1,5 +1,5 @@
-//! Makes clients with more options than [`Options`] has. Programs write `Options` out with all its fields, so it cannot
-//! get new ones.
+//! A builder for clients, with more options than [`Options`]. Programs construct `Options` with all its fields, so adding one would break
+//! them.
 
 use crate::address::{Scheme, base_of};
 use crate::client::{Client, Options};
@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The options of a client that does not exist yet. [`Client::builder`] makes them.
+/// Configures a client. See [`Client::builder`].
 #[derive(Clone, Default)]
 pub struct Builder {
     options: Options,
@@ -30,21 +30,20 @@ impl Builder {
         self
     }
 
-    /// Spreads the calls over the named nodes; see [`Options::spread`].
+    /// Spreads calls over the given nodes; see [`Options::spread`].
     pub fn spread(mut self, spread: bool) -> Builder {
         self.options.spread = spread;
         self
     }
 
-    /// Trusts the nodes whose certificates this authority has signed, and no others. `pem` may hold several
-    /// certificates. Without an authority, the client trusts those of the system. With one, `host:port` means
-    /// `https://host:port`.
+    /// Trusts only nodes whose certificates this CA has signed. `pem` may hold several certificates. By default, the client trusts the
+    /// system's CAs. With a CA, `host:port` means `https://host:port`.
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Builder {
         self.authority = Some(Authority { pem: pem.into(), source: "the given text".to_string() });
         self
     }
 
-    /// Reads the authority from a PEM file; see [`Builder::ca_pem`].
+    /// Reads the CA from a PEM file; see [`Builder::ca_pem`].
     pub fn ca_file(mut self, path: impl AsRef<Path>) -> Result<Builder, Error> {
         let source = path.as_ref().display().to_string();
         let pem = std::fs::read(path).map_err(|e| {
@@ -54,22 +53,21 @@ impl Builder {
         Ok(self)
     }
 
-    /// Ends every call that takes longer than this. Otherwise a call ends a little after the time that nodes give
-    /// themselves. A write that ends so may exist; see [`Error::outcome`].
+    /// Sets a timeout for every call. By default, a call times out shortly after the node's own deadline. A write that times out may have
+    /// been applied; see [`Error::outcome`].
     pub fn timeout(mut self, timeout: Duration) -> Builder {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Whether the client learns which nodes are the homes of a key, and asks one of them. This is the default, except for
-    /// a client that is to know only the named nodes; see [`Builder::without_asking`]. Otherwise the client asks the named
-    /// nodes, and the others only if those fail.
+    /// Whether the client learns the ring, and sends each request directly to one of the key's homes. This is the default, except with
+    /// [`Builder::without_asking`]. Otherwise the client uses the given nodes, and other members only if those fail.
     pub fn direct(mut self, direct: bool) -> Builder {
         self.direct = Some(direct);
         self
     }
 
-    /// Connects as [`Client::connect`] does. The other members are asked over TLS if a node was named with `https://`.
+    /// Connects like [`Client::connect`]. Uses TLS for the other members if any node was given with `https://`.
     pub async fn connect<S: AsRef<str>>(mut self, nodes: &[S]) -> Result<Client, Error> {
         self.direct.get_or_insert(true);
         let client = self.without_asking(nodes)?;
@@ -77,8 +75,8 @@ impl Builder {
         Ok(client)
     }
 
-    /// Makes a client that knows only `nodes`, and sends nothing before the first call. With [`Builder::direct`] it learns
-    /// the others beside its calls.
+    /// Creates a client that knows only `nodes`, and sends nothing before its first call. With [`Builder::direct`], it discovers the other
+    /// members in the background.
     pub fn without_asking<S: AsRef<str>>(self, nodes: &[S]) -> Result<Client, Error> {
         let scheme = Scheme::of(nodes, self.authority.is_some());
         let named = nodes.iter().map(|node| base_of(node.as_ref(), scheme)).collect::<Result<Vec<_>, _>>()?;
@@ -99,7 +97,7 @@ impl From<Options> for Builder {
     }
 }
 
-/// Leaves the token out.
+/// Omits the token.
 impl fmt::Debug for Builder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Builder")

@@ -1,4 +1,4 @@
-//! Strings, numbers, hashes and sets at the Redis door.
+//! Tests of strings, counters, hashes and sets.
 
 use crate::cluster::{Cluster, ONE};
 use crate::resp::transcript;
@@ -265,7 +265,7 @@ fn clients_add_to_numbers() {
     );
 }
 
-/// Such a number was once lost, and MSETNX found the key free.
+/// Regression test: such a counter used to be lost, so MSETNX saw the key as absent.
 #[test]
 fn a_number_may_take_the_place_of_a_set_and_expire() {
     let cluster = Cluster::start(&ONE);
@@ -284,7 +284,7 @@ fn a_number_may_take_the_place_of_a_set_and_expire() {
     );
 }
 
-/// Nodes once counted from the moment of the write, some milliseconds later.
+/// Regression test: the TTL used to count from the moment of the write, a few milliseconds later.
 #[test]
 fn a_key_expires_exactly_when_its_client_says() {
     let cluster = Cluster::start(&ONE);

@@ -1,5 +1,5 @@
-//! The dashboard: its files, what protects it, and that the endpoints give what it reads. `pages.rs` of the binary's
-//! tests looks at it in a browser.
+//! Tests of the dashboard: its files, its security headers, and that the endpoints provide the fields that it reads. The binary's
+//! `pages.rs` tests it in a browser.
 
 use crate::cluster::{Cluster, ONE, Shape, THREE};
 use serde_json::Value as Json;
@@ -46,7 +46,7 @@ fn the_page_and_its_files_come_with_a_policy_that_lets_nothing_else_in() {
         assert!(policy.starts_with("default-src 'none'; script-src 'self'; style-src 'self'"), "{policy}");
         assert!(!policy.contains("unsafe") && policy.contains("frame-ancestors 'none'"), "{policy}");
         assert_eq!(file.header("x-content-type-options"), "nosniff");
-        // The one address that stands in the files is the name of SVG.
+        // The only URL in the files is the SVG namespace.
         let text = file.text().replace("http://www.w3.org/2000/svg", "");
         assert!(!text.contains("://"), "{name} names another place");
     }
@@ -97,7 +97,7 @@ fn the_page_is_open_and_what_it_asks_for_is_not() {
     .expect("the token that came with the settings opens the other nodes' doors");
 }
 
-/// What a script reads of an answer is written there as a path such as 'says.node.hints'.
+/// Returns the response fields that a script reads, which appear as paths such as 'says.node.hints'.
 fn paths_read(text: &str) -> impl Iterator<Item = &str> {
     text.split('\'').filter(|word| {
         ["says.", "described."].iter().any(|root| word.starts_with(root)) && !word.contains(' ')
@@ -182,7 +182,7 @@ fn one_node_tells_the_past_latencies_of_all_that_answer() {
     assert_eq!((&present(1)["ms_ago"], has_puts(0), has_puts(1)), (&0.into(), false, true), "{past:#}");
 }
 
-/// The page and `gramme ring` once took a collection for a deletion.
+/// Regression test: the dashboard and `gramme ring` used to show a collection as a tombstone.
 #[test]
 fn homes_say_that_they_hold_a_collection() {
     let cluster = Cluster::start(&ONE);

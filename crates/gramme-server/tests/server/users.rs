@@ -1,4 +1,4 @@
-//! Users of a cluster: known at every node, changed while it serves, and gone at once.
+//! Tests of users: they reach every node, can be changed while the cluster serves, and lose access as soon as they are removed.
 
 mod permissions;
 
@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, ONE, Shape, THREE, until};
 use crate::wire::{Answer, Redis};
 use serde_json::{Value, json};
 
-/// Asks a node as the one who has this token.
+/// Sends a request with this bearer token.
 pub(crate) fn ask(
     cluster: &Cluster,
     node: usize,
@@ -20,7 +20,7 @@ pub(crate) fn ask(
     cluster.ask(node, method, path, &[("authorization", &bearer)], body.as_bytes())
 }
 
-/// Adds a user at the first node, once the new cluster knows that it may have users. Returns the token.
+/// Adds a user at the first node, retrying until the new cluster's format level allows users. Returns the token.
 pub(crate) fn add(cluster: &Cluster, token: &str, name: &str, rights: &[&str]) -> String {
     let body = json!({ "add": true, "grant": rights, "token": true });
     let mut answer = ask(cluster, 0, token, "POST", &format!("/v1/users/{name}"), &body);
@@ -210,7 +210,7 @@ fn the_users_of_a_backup_come_back_and_nobody_who_was_removed_does() {
         assert!(refused.contains("give the token of an administrator of the backup (ada)"), "{refused}");
     }
     to.get(0, "/v1/kv/b/k").is(404);
-    // A new cluster knows after a moment that it may have users.
+    // A new cluster needs a moment to reach the format level that allows users.
     let mut restored = restore(&admin);
     let _ = until(|| {
         if restored.status != 200 {

@@ -1,9 +1,9 @@
-//! GRAMME.* at the Redis door: siblings, contexts and conditions, as HTTP has them.
+//! Tests of the GRAMME.* commands, which give Redis clients HTTP's siblings, contexts and conditions.
 
 use crate::cluster::{Cluster, ONE, Shape, THREE};
 use crate::wire::Redis;
 
-/// The value of a field of a map of words without blanks, as [`Redis`] shows it.
+/// Returns a field of a map reply, as [`Redis`] renders it. Values must not contain spaces.
 #[track_caller]
 fn field<'a>(shown: &'a str, name: &str) -> &'a str {
     let mut words = shown.split([' ', '[', ']']);
@@ -61,7 +61,7 @@ fn a_value_under_a_later_deletion_is_not_there() {
     {
         let first = redis.ask("GRAMME.PUT k old");
         redis.ask("SET k newer");
-        // It covers the first value alone; the later one stays beside it.
+        // The delete covers only the first value, so the later one remains as a sibling of the tombstone.
         redis.ask(&format!("GRAMME.DEL k CONTEXT {}", field(&first, "context")));
         assert_eq!(redis.ask("GET k"), "(nil)");
         assert_eq!(redis.ask(command), answer, "{command}");
@@ -142,8 +142,8 @@ fn options_that_nobody_reads_are_refused_with_a_suggestion() {
 fn conditional_writes_do_what_the_table_says() {
     let cluster = Cluster::start(&ONE);
     let mut redis = Redis::connect(cluster.resp(0));
-    // What is there; then whether a write goes through: NX, XX, IFMATCH current and stale, IFNONEMATCH current and
-    // stale. As docs/http.md has it.
+    // The key's state, and whether a write succeeds with: NX, XX, IFMATCH current and stale, IFNONEMATCH current and stale. This matches
+    // the table in docs/http.md.
     let table: [(&str, &[&str], [bool; 6]); 4] = [
         ("never written", &[], [true, false, false, false, true, true]),
         ("deleted", &["PUT one", "DEL"], [true, false, true, false, false, true]),
@@ -267,13 +267,13 @@ fn a_connection_chooses_how_many_nodes_answer_it() {
     assert_eq!(redis.ask("SET k v"), "+OK");
     assert_eq!(field(&redis.ask("GRAMME.PUT k w"), "homes"), ":3");
     cluster.stop(2);
-    // There is no fourth node that could take its place.
+    // There is no fourth node to act as a fallback.
     let refused = redis.ask("SET k x");
     assert!(refused.starts_with('-') && refused.contains("too few nodes answered in time"), "{refused}");
     assert_eq!(
         field(&redis.ask("GRAMME.PUT k y W one"), "buffered"),
         ":0",
-        "a command's own word goes before"
+        "the command's own option takes precedence"
     );
     assert_eq!(redis.ask("GRAMME.CONSISTENCY default"), "default");
     assert_eq!(redis.ask("SET k z"), "+OK");

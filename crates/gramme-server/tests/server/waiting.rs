@@ -1,4 +1,4 @@
-//! Reads over HTTP that wait until their key changes.
+//! Tests of HTTP long polling: reads that wait until their key changes.
 
 use crate::cluster::{Cluster, ONE, Shape, THREE, until};
 use crate::users;
@@ -6,7 +6,7 @@ use crate::wire::{Answer, Redis, http};
 use serde_json::Value as Json;
 use std::thread::JoinHandle;
 
-/// Starts a read that may wait for longer than the test waits for an answer. Returns once the node has read the key for it.
+/// Starts a long poll whose wait exceeds the test's socket timeout. Returns once the node has read the key for it.
 fn waiting(
     cluster: &Cluster,
     node: usize,

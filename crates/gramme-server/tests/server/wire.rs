@@ -1,10 +1,9 @@
-//! Clients small enough to trust: HTTP/1.1 and RESP over blocking sockets.
+//! Minimal HTTP/1.1 and RESP clients over blocking sockets, small enough to be obviously correct.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// An HTTP answer.
 pub(crate) struct Answer {
     pub status: u16,
     pub headers: Vec<(String, String)>,
@@ -12,13 +11,13 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// A header that must be there.
+    /// Returns a required header.
     #[track_caller]
     pub(crate) fn header(&self, name: &str) -> &str {
         self.find(name).unwrap_or_else(|| panic!("no header {name} in {:?}", self.headers))
     }
 
-    /// A header that may be there.
+    /// Returns an optional header.
     pub(crate) fn find(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| &**v)
     }
@@ -31,14 +30,14 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{e}: {}", self.text()))
     }
 
-    /// The status, asserted, and the answer again.
+    /// Asserts the status, and returns the response for chaining.
     #[track_caller]
     pub(crate) fn is(self, status: u16) -> Answer {
         assert_eq!(self.status, status, "{:?}\n{}", self.headers, self.text());
         self
     }
 
-    /// The sentence of a problem with this status.
+    /// Asserts a problem response with this status, and returns its `detail`.
     #[track_caller]
     pub(crate) fn problem(self, status: u16) -> String {
         let answer = self.is(status);
@@ -47,7 +46,7 @@ impl Answer {
     }
 }
 
-/// Sends one request on a connection of its own.
+/// Sends one request on a new connection.
 pub(crate) fn http(
     at: SocketAddr,
     method: &str,
@@ -58,7 +57,7 @@ pub(crate) fn http(
     try_http(at, method, path, headers, body).unwrap()
 }
 
-/// The same, for servers that may be gone.
+/// Like [`http`], but returns an error if the server is gone.
 pub(crate) fn try_http(
     at: SocketAddr,
     method: &str,
@@ -71,7 +70,7 @@ pub(crate) fn try_http(
     http_over(socket, method, path, headers, body)
 }
 
-/// The same on a connection that is there.
+/// Like [`try_http`], on an existing connection.
 pub(crate) fn http_over(
     mut socket: impl Read + Write,
     method: &str,
@@ -125,12 +124,12 @@ fn read_answer(reader: &mut impl BufRead, method: &str) -> std::io::Result<Answe
     Ok(answer)
 }
 
-/// Whether a node refused a command because its machine had too much to do for a moment.
+/// Whether a node refused a command because its machine was briefly overloaded.
 pub(crate) fn is_frozen(answer: &str) -> bool {
     answer.starts_with("-TRYAGAIN this node was frozen")
 }
 
-/// A RESP client that shows answers as redis-cli's protocol dump would: one line per element.
+/// A RESP client that renders replies as text, with aggregates in square brackets.
 pub(crate) struct Redis<S = TcpStream> {
     reader: BufReader<S>,
 }
@@ -144,21 +143,21 @@ impl Redis {
 }
 
 impl<S: Read + Write> Redis<S> {
-    /// On a connection that is there.
+    /// Uses an existing connection.
     pub(crate) fn over(socket: S) -> Redis<S> {
         Redis { reader: BufReader::new(socket) }
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.reader.get_mut().write_all(bytes).unwrap();
     }
 
-    /// Sends a command of words without blanks, and shows its answer.
+    /// Sends a command whose arguments are separated by spaces, and returns its reply.
     pub(crate) fn ask(&mut self, command: &str) -> String {
         let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         let mut answer = self.ask_raw(&words);
-        // As [`crate::cluster::Cluster::ask`] has it; after EXEC its commands are gone.
+        // Retries like [`crate::cluster::Cluster::request`], except for EXEC, whose queued commands are gone.
         while is_frozen(&answer) && command != "EXEC" {
             std::thread::sleep(Duration::from_millis(5));
             answer = self.ask_raw(&words);
@@ -177,7 +176,7 @@ impl<S: Read + Write> Redis<S> {
         self.hear()
     }
 
-    /// The next answer; `(closed)` once the server has hung up.
+    /// Returns the next reply, or `(closed)` once the server has disconnected.
     pub(crate) fn hear(&mut self) -> String {
         let mut line = String::new();
         if self.reader.read_line(&mut line).unwrap_or(0) == 0 {

@@ -1,4 +1,4 @@
-//! Permissions hold for commands that wait, and for users who may only write.
+//! Tests of permissions for blocking commands, and for write-only users.
 
 use super::{add, ask, knows};
 use crate::cluster::{Cluster, ONE, THREE};
