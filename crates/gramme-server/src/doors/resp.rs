@@ -1,8 +1,7 @@
-//! The Redis door: RESP2 and RESP3 on a port of its own. Each database is a bucket. `docs/redis.md` describes the door
-//! for its users.
+//! The Redis door: RESP2 and RESP3 on a dedicated port. Each database is a bucket. `docs/redis.md` is its user documentation.
 //!
-//! A connection stays on one shard's thread. The door checks arguments and permissions, and hands commands over keys to the node,
-//! which runs them in rounds (`docs/commands.md`). Commands that arrive together share a round, and are answered in one write.
+//! A connection stays on one shard's thread. The door checks arguments and permissions, and passes key commands to the node, which runs
+//! them in rounds (`docs/commands.md`). Commands that arrive together share a round, and their replies go out in one write.
 
 pub(crate) mod commands;
 pub(crate) mod conn;
@@ -29,7 +28,7 @@ use state::clients;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 
-/// Serves one client until it hangs up or breaks the protocol, or until this node drains.
+/// Serves one client until it disconnects or violates the protocol, or until this node drains.
 pub(crate) async fn serve(
     shard: ShardHandle,
     redis: Arc<Shared>,
@@ -58,8 +57,7 @@ pub(crate) async fn serve(
     let mut batch = Batch::default();
     let (mut taken, mut has_ended) = (Taken::All, false);
     let subscriber = session.subscriber().clone();
-    // How many of the bytes that the client has not taken yet are messages. They do not count as answers, since all
-    // subscribers of a channel share them.
+    // How many of the unread bytes are pub/sub messages. They do not count as replies, since all subscribers of a channel share them.
     let mut told = 0;
     loop {
         if connection.confirm_deliveries().await.is_err() || !session.may_hear_on(&shard.service) {
@@ -81,8 +79,7 @@ pub(crate) async fn serve(
             connection.deliver(&mut session.deliveries);
             room.end();
             if room.is_taken() && wanted(&session, &parser, &buf) <= ARRIVING_SMALL_BYTES {
-                // The large command is done. Its memory is freed together with its room, whether or not the client
-                // reads the answer.
+                // The large command is done. Free its buffer along with its permit, whether or not the client reads the reply.
                 (buf, room) = (BytesMut::from(&buf[..]), shard.service.rooms.room());
             }
             if session.is_over() {
@@ -136,9 +133,9 @@ pub(crate) async fn serve(
         };
         match moved {
             Ok(Ok(Moved::Sent)) => {}
-            // The client sends nothing more, and may still read the answers.
+            // The client has stopped sending, but may still read the replies.
             Ok(Ok(Moved::Read(0))) => has_ended = true,
-            // The client wants TLS, and this door takes plain connections only.
+            // The client wants TLS, but this door accepts only plaintext.
             Ok(Ok(Moved::Read(_))) if is_idle && buf.first() == Some(&HANDSHAKE) => break,
             Ok(Ok(Moved::Read(_))) => taken = Taken::Some,
             Ok(Err(_)) => break,
@@ -155,13 +152,12 @@ pub(crate) async fn serve(
     }
 }
 
-/// Returns how many bytes the requests of a client may take that are still arriving. The commands that are queued since
-/// MULTI count as one of them.
+/// Returns the memory needed for a client's incoming commands, including those queued since MULTI.
 fn wanted(session: &Session, parser: &Parser, buf: &BytesMut) -> usize {
     session.queued_bytes() + buf.len() + READ_BYTES.max(parser.missing(buf))
 }
 
-/// Waits until something moves on a connection. Between commands a client may be silent for as long as it likes.
+/// Waits for I/O on a connection, with a timeout unless `may_be_silent`. Between commands, a client may stay idle indefinitely.
 async fn in_time<T>(
     room: &MemoryPermit,
     may_be_silent: bool,

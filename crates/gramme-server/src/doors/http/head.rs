@@ -1,6 +1,5 @@
-//! Limits how long a request head may take. Hyper ends a connection whose head takes too long, but it counts from the
-//! end of the last request. A client may keep a connection open between requests for as long as it likes, so here the
-//! time starts with the first byte of the head. Between requests, this also notes that the connection is empty.
+//! The timeout for request heads. Hyper has one, but measures it from the end of the previous request. Clients may keep idle connections
+//! open indefinitely, so here the timeout starts at the head's first byte. Between requests, this also records that the socket is empty.
 
 use crate::net::emptied;
 use crate::net::memory_limit::PATIENCE;
@@ -28,7 +27,7 @@ pub(super) struct HeadTimer {
 #[derive(Default)]
 struct Reads {
     count: AtomicU64,
-    /// The count when hyper began to wait for the present head.
+    /// The count when hyper started waiting for the current head.
     before: AtomicU64,
 }
 
@@ -51,7 +50,7 @@ impl Timer for HeadTimer {
     }
 }
 
-/// A timeout that starts with the first read, and ends if the rest of the head does not arrive in time.
+/// A timeout that starts at the first read, and fires if the rest of the head does not arrive in time.
 struct HeadSleep {
     reads: Arc<Reads>,
     before: u64,

@@ -1,5 +1,5 @@
-//! Reads what a request asks for beyond its path: query, headers and body. Each part is read once, into a type that
-//! holds only checked values. Unknown words are refused with a suggestion, and never ignored.
+//! Parses a request's query, headers and body. Each part is parsed once, into a type that holds only validated values. Unknown names are
+//! rejected with a suggestion, never ignored.
 
 use super::data::attributes::META_PREFIX;
 use super::problem::{Problem, level, unknown};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// The names and values of a query.
 pub(super) type Parameters = Vec<(String, Vec<u8>)>;
 
-/// The number of answers that a request wants, and how long it waits for them.
+/// How many replies a request needs, and how long it waits for them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Consistency {
     pub(super) r: Option<Level>,
@@ -29,9 +29,8 @@ pub(crate) struct Consistency {
     pub(super) timeout_ms: u64,
 }
 
-/// Returns the key of `/v1/kv/{bucket}/{key}` or `/v1/ring/{bucket}/{key}`: everything behind the bucket,
-/// percent-decoded. For keys that clients or proxies would change in a path, returns the key of
-/// `/v1/kv/{bucket}?key={key}`.
+/// Returns the key of `/v1/kv/{bucket}/{key}` or `/v1/ring/{bucket}/{key}`: everything after the bucket, percent-decoded. Also accepts
+/// `/v1/kv/{bucket}?key={key}`, for keys that clients or proxies would alter in a path.
 pub(super) fn key_of(uri: &Uri, prefix: &str) -> Result<Key, Problem> {
     Ok(key_and(uri, prefix, &[])?.0)
 }
@@ -57,8 +56,7 @@ pub(super) fn names_key(uri: &Uri) -> bool {
     pairs.any(|pair| pair.split_once('=').map_or(pair, |(name, _)| name) == KEY)
 }
 
-/// Makes the problem for a request without a key. Browsers and curl remove `.` and `..` from a path before they send
-/// it, so the text explains that too.
+/// Builds the problem for a request without a key. Browsers and curl strip `.` and `..` from paths, so the message explains that too.
 fn no_key(what: &str) -> Problem {
     let detail = format!("{what}; clients take . and .. out of a path, so write keys with them as ?key=..");
     Problem::refused(StatusCode::BAD_REQUEST, "bad_key", detail)
@@ -75,7 +73,7 @@ fn bucket_text(raw: &str) -> Result<String, Problem> {
     String::from_utf8(decoded(raw, false)?).map_err(|_| gramme_core::id::BadKey::BucketName.into())
 }
 
-/// Decodes percent-encoded bytes. A `%` without two hexadecimal digits is an error. In queries a `+` means a blank.
+/// Decodes percent-encoded bytes. A `%` without two hexadecimal digits is an error. In a query, `+` means a space.
 fn decoded(raw: &str, in_query: bool) -> Result<Vec<u8>, Problem> {
     let mut bytes = Vec::with_capacity(raw.len());
     let mut rest = raw.as_bytes().iter();
@@ -97,7 +95,7 @@ fn decoded(raw: &str, in_query: bool) -> Result<Vec<u8>, Problem> {
     Ok(bytes)
 }
 
-/// Returns the parameters of a query. Each may be there once, and must be among `known`.
+/// Returns the query parameters. Each must be in `known`, and may appear only once.
 pub(super) fn query(uri: &Uri, known: &[&str]) -> Result<Parameters, Problem> {
     let mut found = Parameters::new();
     for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
@@ -117,7 +115,7 @@ pub(super) fn query(uri: &Uri, known: &[&str]) -> Result<Parameters, Problem> {
     Ok(found)
 }
 
-/// Refuses `Gramme-` headers that no code reads.
+/// Rejects unknown `Gramme-` headers.
 pub(super) fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
     for name in headers.keys() {
         let name = name.as_str();
@@ -192,7 +190,7 @@ pub(super) fn flag(headers: &HeaderMap, name: &str) -> Result<bool, Problem> {
     }
 }
 
-/// Reads `Gramme-TTL` and returns milliseconds; 0 means for ever.
+/// Parses `Gramme-TTL` into milliseconds; 0 means no expiry.
 pub(super) fn ttl_ms(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let Some(text) = text_of(headers, "gramme-ttl")? else { return Ok(None) };
     let ms = text.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1000));
@@ -217,8 +215,8 @@ pub(super) fn content_type(headers: &HeaderMap) -> Result<Bytes, Problem> {
     Ok(Bytes::copy_from_slice(value))
 }
 
-/// Reads `Gramme-Buffered`. With `true`, copies in memory count towards W. With `false`, only copies on disk count,
-/// whatever the bucket says.
+/// Parses `Gramme-Buffered`, which overrides the bucket's setting. With `true`, copies in memory count towards W. With `false`, only copies
+/// on disk do.
 pub(super) fn buffered(headers: &HeaderMap) -> Result<Option<bool>, Problem> {
     match text_of(headers, "gramme-buffered")? {
         None => Ok(None),
@@ -237,8 +235,8 @@ pub(super) async fn value(
     body_up_to(VALUE_BYTES_MAX, service, headers, body).await
 }
 
-/// Reads the whole body. If it is too large, the door reads on for a while
-/// before it refuses the body, since a client that is still sending would not see the answer.
+/// Reads the whole body. If it is too large, keeps reading for a while before rejecting it, since a client that is still sending would not
+/// see the response.
 pub(super) async fn body_up_to(
     bytes_max: usize,
     service: &Arc<Service>,
@@ -292,8 +290,7 @@ pub(super) async fn body_up_to(
     Ok((if whole.is_empty() { first } else { whole.freeze() }, room))
 }
 
-/// Waits for memory for `bytes` bytes. If none becomes free in time, the client gets an error, and can try another
-/// node.
+/// Grows the permit to `bytes`. If no memory becomes free in time, the client gets an error, and can try another node.
 async fn grow(room: &mut MemoryPermit, bytes: usize) -> Result<(), Problem> {
     if room.holds(bytes) {
         return Ok(());
@@ -333,7 +330,7 @@ fn too_large(bytes: Option<usize>) -> Problem {
     )
 }
 
-/// Returns the text of a header, if it is there. The header may be there only once.
+/// Returns a header's text, if present. A repeated header is an error.
 pub(super) fn text_of<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Problem> {
     let Ok(name) = HeaderName::from_bytes(name.as_bytes()) else { return Ok(None) };
     let mut values = headers.get_all(&name).iter();

@@ -1,11 +1,11 @@
-//! Refuses a method that a path does not take, and names the one that was probably meant. curl sends POST if its user gives
-//! it a body and no method.
+//! Rejects a method that a path does not support, and suggests the one that was probably meant. For example, curl sends POST when given a
+//! body and no method.
 
 use super::problem::Problem;
 use super::routes;
 use axum::http::{Method, StatusCode, Uri};
 
-/// Answers a request whose path exists and does not take its method.
+/// Handles a request whose path exists but does not support its method.
 pub(super) async fn refuse(method: Method, uri: Uri) -> Problem {
     let routes = routes::at(uri.path());
     let detail = match routes.first().and_then(|route| meant(&method, route.path)) {
@@ -18,7 +18,7 @@ pub(super) async fn refuse(method: Method, uri: Uri) -> Problem {
     Problem::refused(StatusCode::METHOD_NOT_ALLOWED, "unknown_method", detail)
 }
 
-/// Returns what to do in place of a method that this kind of path does not take.
+/// Returns what to use instead of an unsupported method on this kind of path.
 fn meant(method: &Method, path: &str) -> Option<&'static str> {
     Some(match (path, method.as_str()) {
         (_, "PATCH") if path.starts_with(super::data::kv::PREFIX) => "use PUT to write a key",

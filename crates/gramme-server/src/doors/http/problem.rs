@@ -1,4 +1,4 @@
-//! Errors as `application/problem+json`: one clear sentence, whether to try again, and what became of the write.
+//! Errors as `application/problem+json`: a message, whether a retry can help, and the outcome of the write.
 
 use crate::text::options;
 use axum::body::Body;
@@ -10,7 +10,7 @@ use gramme_core::{Layout, Outcome};
 use gramme_wire::{Failure, Reason};
 use serde_json::json;
 
-/// An error that a client gets.
+/// An error response.
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
@@ -25,7 +25,7 @@ impl Problem {
         Problem::refused(StatusCode::BAD_REQUEST, "invalid", detail)
     }
 
-    /// Makes the problem for a request that is refused before anything was done.
+    /// A request that was rejected before it had any effect.
     pub(crate) fn refused(status: StatusCode, kind: &'static str, detail: impl Into<String>) -> Problem {
         let detail = detail.into();
         Problem {
@@ -36,7 +36,7 @@ impl Problem {
         }
     }
 
-    /// Makes the problem for a path that does not exist.
+    /// The path does not exist.
     pub(crate) fn unknown_path() -> Problem {
         Problem::refused(
             StatusCode::NOT_FOUND,
@@ -45,19 +45,19 @@ impl Problem {
         )
     }
 
-    /// Makes the problem for a client on another machine that does not use TLS, although it must.
+    /// A client on another machine uses plaintext, although TLS is required.
     pub(crate) fn tls_required() -> Problem {
         let detail =
             "this node takes clients on other machines only with TLS: write https:// in place of http://";
         Problem::refused(StatusCode::UPGRADE_REQUIRED, "tls_required", detail)
     }
 
-    /// Makes the problem for a request that arrives while this node has as much work as it can take.
+    /// This node is at capacity.
     pub(crate) fn overloaded() -> Problem {
         Failure::not_applied(Reason::Overloaded).into()
     }
 
-    /// Makes the problem for a client that has stopped in the middle of its request.
+    /// The client stalled in the middle of its request.
     pub(crate) fn silent() -> Problem {
         let detail = "the rest of the body did not come, so this request was given up: send it again";
         Problem {
@@ -68,14 +68,14 @@ impl Problem {
         }
     }
 
-    /// Makes the problem for a client that connects while this door has its maximum of clients.
+    /// The door has reached its connection limit.
     pub(crate) fn too_many_clients() -> Problem {
         let detail =
             "this node has as many HTTP clients as it can hold: try again later, or ask another node";
         Problem { detail: detail.to_owned(), ..Problem::overloaded() }
     }
 
-    /// Makes the problem for a client that connects while the store opens.
+    /// The store is still opening.
     pub(crate) fn opening() -> Problem {
         let detail = "this node has just started and opens its store: try again soon, or ask another node";
         Problem {
@@ -86,7 +86,7 @@ impl Problem {
         }
     }
 
-    /// Returns a whole HTTP answer, for a client whose request is not read.
+    /// Returns a complete raw HTTP response, for a client whose request is not read.
     pub(crate) fn farewell(&self) -> Vec<u8> {
         let body = format!("{:#}\n", self.json());
         let head = format!(
@@ -97,12 +97,12 @@ impl Problem {
         (head + &body).into_bytes()
     }
 
-    /// Returns what became of the write.
+    /// Returns the outcome of the write.
     pub(crate) fn outcome(&self) -> Outcome {
         self.failure.outcome
     }
 
-    /// Returns the problem as a JSON object: the body of an answer, or the last line of a list that broke off.
+    /// Returns the problem as a JSON object: a response body, or the last line of an interrupted listing.
     pub(crate) fn json(&self) -> serde_json::Value {
         let failure = &self.failure;
         let mut object = json!({
@@ -128,7 +128,7 @@ impl Problem {
         object
     }
 
-    /// Returns the answer to the request.
+    /// Returns the HTTP response.
     pub(crate) fn response(&self) -> Response<Body> {
         let mut text = serde_json::to_vec_pretty(&self.json()).unwrap_or_default();
         text.push(b'\n');
@@ -200,17 +200,17 @@ impl From<BadContext> for Problem {
     }
 }
 
-/// Makes the problem for an unknown word. It suggests the nearest known word, or lists all.
+/// Builds the problem for an unknown word. It suggests the closest known word, or lists them all.
 pub(crate) fn unknown(what: &str, word: &str, known: &[&str]) -> Problem {
     Problem::bad_request(options::unknown(what, word, known))
 }
 
-/// Makes the problem for a level that cannot be read.
+/// Builds the problem for an invalid consistency level.
 pub(crate) fn level_problem(name: &str, text: &str) -> Problem {
     Problem::bad_request(options::bad_level(name, text))
 }
 
-/// Reads a level, and checks that the cluster keeps so many copies.
+/// Parses a consistency level, and checks that the cluster has that many replicas.
 pub(crate) fn level(name: &str, text: &str, layout: &Layout) -> Result<Level, Problem> {
     options::level(name, text, layout).map_err(Problem::bad_request)
 }

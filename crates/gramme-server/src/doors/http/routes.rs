@@ -1,5 +1,5 @@
-//! All routes of the HTTP door: for each path and method the right that it needs, whether it is an order, and the code
-//! that answers. The door refuses a user who lacks the right before that code runs.
+//! The HTTP door's routes: for each path and method, the required permission, whether it is audited, and the handler. The door checks the
+//! permission before the handler runs.
 
 use super::RouterState;
 use super::admin::{
@@ -18,27 +18,27 @@ pub(super) struct Route {
     pub(super) method: Method,
     pub(super) path: &'static str,
     pub(super) needs: Needs,
-    /// What the audit log says of a request; `None` if the request changes neither the cluster nor buckets nor users.
+    /// What the audit log records of a request, or `None` if the request does not change the cluster, buckets or users.
     pub(super) order: Option<Order>,
     pub(super) handler: fn() -> MethodRouter<RouterState>,
 }
 
-/// What a client must be allowed to do.
+/// The permission that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needs {
-    /// Nothing: not even a token. Health checks, and the files of the dashboard, which contain nothing of this cluster.
+    /// None, not even a token. For health checks and the dashboard's files, which contain no cluster data.
     Nothing,
     User,
     All(Right),
-    /// This right on the key, the bucket or the beginning of keys that the URI names.
+    /// This permission on the key, bucket or key prefix that the URI names.
     Keys(Right),
     /// The same, and `read` too, since the response reveals the value.
     ReadAnd(Right),
-    /// Any right on some keys of the bucket that the URI names. A refusal suggests this one.
+    /// Any permission on any keys of the bucket that the URI names. The error suggests granting this one.
     InBucket(Right),
 }
 
-/// What the audit log says of an order.
+/// What the audit log records of an admin command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     Path,
@@ -46,7 +46,7 @@ pub(super) enum Order {
     Body,
 }
 
-/// Returns the route of a request; `None` if the path or the method is unknown. axum finds the code by the same rules.
+/// Returns a request's route, or `None` if the path or method is unknown. axum picks the handler by the same rules.
 pub(super) fn find(method: &Method, uri: &Uri) -> Option<&'static Route> {
     let takes =
         |route: &&Route| route.method == method || route.method == Method::GET && method == Method::HEAD;
@@ -144,7 +144,7 @@ const fn row(
     Route { method, path, needs, order, handler }
 }
 
-/// Returns the bucket that a URI is about, and how its keys begin.
+/// Returns the bucket and the key prefix that a URI refers to.
 pub(super) fn keys_in(uri: &Uri) -> Result<(String, Vec<u8>), super::Problem> {
     let path = uri.path();
     if let Some(rest) = path.strip_prefix(super::data::kv::PREFIX)

@@ -1,11 +1,11 @@
-//! Every route is tried without a token, with a wrong one, and by a user who lacks just the right that it needs. The
-//! routes come from the table that the router is made of, so that a new one without a right fails here.
+//! Tries every route without a token, with a wrong one, and as a user who lacks only the required permission. The routes come from the
+//! router's own table, so a new route without a permission check fails here.
 
 use super::routes::{Needs, ROUTES, Route};
 use crate::doors::tests::{http, node, without};
 use gramme_core::gossip::user::Right::{Admin, Read};
 
-/// Returns the users who each lack just one right of a route.
+/// Returns the users who each lack just one of a route's permissions.
 fn lesser(route: &Route) -> Vec<&'static str> {
     match route.needs {
         Needs::Nothing | Needs::User => Vec::new(),

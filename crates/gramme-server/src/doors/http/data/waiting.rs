@@ -1,7 +1,7 @@
-//! Reads that wait (`Prefer: wait=30`, RFC 7240): the node holds its answer back while the client has the key's state already.
+//! Long polling (`Prefer: wait=30`, RFC 7240): the node delays its response while the client already has the key's current state.
 //!
-//! A home of the key tells when its copy changes, but every answer comes from an ordinary read. The node also reads again after
-//! [`WATCH_MS`], so a home that is cut off from the writers only delays the answer.
+//! One of the key's homes reports when its copy changes, but the response always comes from an ordinary read. The node also rereads after
+//! [`WATCH_MS`], so a home that is partitioned from the writers only delays the response.
 
 use super::conditions::{Conditions, Looks};
 use super::output;
@@ -14,19 +14,19 @@ use gramme_node::request::{Got, Request, Response};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// How long a read was held back because its client wanted that. The metrics do not count it as latency.
+/// How long a read was delayed at the client's request. The metrics do not count this as latency.
 #[derive(Clone, Copy)]
 pub(crate) struct Waited(pub(crate) Duration);
 
-/// A read that may wait.
+/// A long-polling read.
 pub(crate) struct Wait {
     pub(crate) seconds: u64,
     pub(crate) waited: Duration,
     begun: Instant,
     conditions: Conditions,
-    /// The tag of the home's copy, once a home has told it.
+    /// The tag of the home's copy, once a home has reported it.
     held: Option<u64>,
-    /// How soon the node reads again while the home's copy is not what reads find.
+    /// The delay before the next read while the home's copy differs from what reads return.
     soon: Duration,
 }
 
@@ -50,7 +50,7 @@ impl Wait {
         self.begun + Duration::from_secs(self.seconds)
     }
 
-    /// Returns whether the node holds this answer back: the client has these values, or it names none and the key has none.
+    /// Returns whether to keep waiting: the client already has these values, or it has no conditions and the key has no value.
     pub(super) fn holds_back(&self, service: &Service, got: &Got) -> bool {
         let looks = Looks::of(&got.record, got.now_ms);
         let is_known = match output::shown(&got.record, got.mode, got.now_ms).len() {
@@ -60,7 +60,7 @@ impl Wait {
         is_known && Instant::now() < self.end() && *service.phase.borrow() == Phase::Serving
     }
 
-    /// Waits until the key may have another state than `got`, the time is over, or the node stops.
+    /// Waits until the key may differ from `got`, the deadline passes, or the node stops.
     pub(super) async fn for_change(&mut self, service: &Service, key: &Key, got: Got) {
         let tag = got.record.tag();
         let expires_ms = got.record.values(got.now_ms).filter_map(|value| value.expires_ms()).min();
@@ -93,7 +93,7 @@ impl Wait {
     }
 }
 
-/// Reads one preference, such as `wait=30`. The RFC has a server ignore those that it does not understand.
+/// Parses one preference, such as `wait=30`. The RFC requires servers to ignore those that they do not understand.
 fn seconds_of(preference: &str) -> Option<u64> {
     let (name, value) = preference.split(';').next()?.split_once('=')?;
     let digits = value.trim().trim_matches('"');
@@ -102,7 +102,7 @@ fn seconds_of(preference: &str) -> Option<u64> {
         .then(|| digits.parse().unwrap_or(u64::MAX).min(READ_WAIT_S_MAX))
 }
 
-/// The first pause if the home has something that a read did not find: the write may be on its way to the other homes.
+/// The initial backoff when the home has a version that a read did not find: the write may still be in flight to the other homes.
 const SOON: Duration = Duration::from_millis(20);
 /// The pause between two reads while no home watches the key.
 const UNWATCHED: Duration = Duration::from_secs(1);

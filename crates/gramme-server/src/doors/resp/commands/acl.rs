@@ -1,4 +1,4 @@
-//! ACL: shows and changes users in the words of Redis. [`rules`] turns its rules into rights and back.
+//! ACL: shows and changes users with Redis's syntax. [`rules`] converts between ACL rules and permissions.
 
 mod rules;
 
@@ -97,7 +97,7 @@ async fn remove_users(session: &Session, shard: &RespShard, names: &[Bytes]) -> 
     Reply::Integer(removed)
 }
 
-/// Writes an order into the audit log.
+/// Records an admin command in the audit log.
 fn told(session: &Session, what: &str, is_done: bool) {
     let who = session.who().map_or(DEFAULT, |who| who.name());
     audit::log(who, session.listed.client().address, what, if is_done { "done" } else { "refused" });
@@ -110,8 +110,7 @@ fn refused(why: Unchanged) -> Reply {
     }
 }
 
-/// Returns the user that a client has without a name: the one for `security.token`, or anybody while the cluster is
-/// open.
+/// Returns the `default` user: the holder of `security.token`, or anyone while the cluster is open.
 fn default_user(shard: &RespShard) -> User {
     let service = &shard.service;
     let grants = [Grant { right: Right::Admin, scope: Scope::Everything }].into();
@@ -120,7 +119,7 @@ fn default_user(shard: &RespShard) -> User {
     User { is_off, tokens, grants }
 }
 
-/// Returns whether a user may enter, and whether anybody may under this name. A named user without a password cannot.
+/// Returns the `on`, `off` and `nopass` flags. A named user without a password cannot log in, so it never has `nopass`.
 fn flags(name: &str, user: &User) -> Vec<&'static str> {
     match user.is_off {
         true => vec!["off"],
@@ -144,7 +143,7 @@ fn described(name: &str, user: &User) -> Reply {
     ])
 }
 
-/// `ACL GENPASS`: returns as many random bits as hexadecimal digits.
+/// `ACL GENPASS`: returns `bits` random bits as hexadecimal digits.
 fn password(bits: usize) -> Reply {
     let digits = bits.div_ceil(4);
     let mut random = vec![0; digits.div_ceil(2)];

@@ -1,5 +1,4 @@
-//! GRAMME.CONFLICTS: finds the keys of a bucket that have several values. It goes through the bucket step by step, as
-//! SCAN does.
+//! GRAMME.CONFLICTS: finds the keys of a bucket that have siblings. It iterates with a cursor, like SCAN.
 
 use crate::doors::resp::conn::scope::Scope;
 use crate::doors::resp::word;
@@ -14,8 +13,8 @@ use gramme_node::request::Listed;
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 
-/// Answers `GRAMME.CONFLICTS cursor [BUCKET b] [MATCH pattern] [COUNT n]` with the next cursor, and with keys and the
-/// number of values of each.
+/// `GRAMME.CONFLICTS cursor [BUCKET b] [MATCH pattern] [COUNT n]`: replies with the next cursor, and with each key found and its number of
+/// siblings.
 pub(crate) async fn run(service: &Service, scope: Scope, args: &[Bytes]) -> Reply {
     let mut search = match Search::read(service, scope.bucket(), args) {
         Ok(search) => search,
@@ -24,8 +23,8 @@ pub(crate) async fn run(service: &Service, scope: Scope, args: &[Bytes]) -> Repl
     let mut turn = Turn::begin();
     let mut found = Vec::new();
     let mut looked_at = 0;
-    // A call also ends after PAGES_MAX pages. In a small bucket most partitions are empty, and a call that only counted
-    // keys would look into all.
+    // A call also stops after PAGES_MAX pages. In a small bucket most partitions are empty, so a limit on keys alone would let one call
+    // scan them all.
     for _ in 0..PAGES_MAX {
         let Some(at) = search.next.take() else { break };
         let listed = match search.page(service, scope, &at).await {
@@ -55,9 +54,9 @@ pub(crate) async fn run(service: &Service, scope: Scope, args: &[Bytes]) -> Repl
 struct Search {
     bucket: String,
     pattern: Pattern,
-    /// The beginning that all keys have which match the pattern.
+    /// The prefix shared by all keys that match the pattern.
     prefix: Bytes,
-    /// A call ends after it has looked at this many keys.
+    /// A call stops after scanning this many keys.
     count: usize,
     /// The cursor from which the search continues; `None` at the end.
     next: Option<Cursor>,

@@ -1,4 +1,4 @@
-//! FLUSHDB and FLUSHALL: empty databases key by key, so a large one takes a while.
+//! FLUSHDB and FLUSHALL. They delete key by key, so a large database takes a while.
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
@@ -30,7 +30,7 @@ async fn flush(shard: &RespShard, databases: std::ops::Range<usize>, args: &[Byt
     for number in databases {
         if let Err(failure) = clear(shard, number, &deleted).await {
             return match deleted.get() {
-                // Other partitions may have been in the middle of it.
+                // Deletes may have been in flight on other partitions.
                 0 => Reply::Failed(of_several(failure, true)),
                 keys => Reply::err(format_args!(
                     "{keys} keys were deleted and others were not, so send it again: {failure} (outcome=maybe_applied)"

@@ -16,7 +16,7 @@ use gramme_wire::resp::Reply;
 use gramme_wire::{Done, Failure, Put, Reason};
 use options::{DEL_OPTIONS, GET_OPTIONS, Options, PUT_OPTIONS};
 
-/// A command whose arguments are checked.
+/// A command with validated arguments.
 pub(crate) struct Command {
     key: Key,
     timeout_ms: u64,
@@ -35,7 +35,7 @@ impl Command {
         &self.key
     }
 
-    /// Returns the operation as which the metrics count the command.
+    /// Returns the command's operation label in the metrics.
     pub(crate) fn op(&self) -> Op {
         match self.what {
             What::Get(_) => Op::Get,
@@ -68,14 +68,14 @@ impl Command {
         }
     }
 
-    /// Writes the key. If the condition of the write does not hold, the answer is nil, as with SET NX.
+    /// Writes the key. If the write's condition fails, the reply is nil, as with SET NX.
     async fn write(
         &self,
         client: &KeyClient<'_>,
         put: &Put,
         context: Option<Context>,
     ) -> Result<Reply, Box<Failure>> {
-        // A client that gives no request id does not send the write again, so a random id is enough.
+        // A client that gives no request id does not retry, so a random id is enough.
         let request =
             if put.request == RequestId::default() { client.shard.random.request_id() } else { put.request };
         let put = Put { context, request, ..put.clone() };
@@ -87,7 +87,7 @@ impl Command {
     }
 }
 
-/// Returns everything that a read has found: all siblings, including tombstones, whatever the mode of the bucket.
+/// Builds the reply to a read: all siblings, including tombstones, regardless of the bucket's mode.
 fn shown(service: &Service, key: &Key, got: &Got) -> Reply {
     let view = got.record.view(got.mode, got.now_ms);
     let (deleted, counts) = match view {
@@ -96,7 +96,7 @@ fn shown(service: &Service, key: &Key, got: &Got) -> Reply {
         View::One(_) => (false, metrics::RequestResult::Ok),
         View::Siblings(_) => (false, metrics::RequestResult::Siblings),
     };
-    // If the key was never written, there is no context to give back.
+    // A key that was never written has no context.
     let known = view != View::Missing;
     let context = known.then(|| got.context.to_token(key, &service.cluster.secret));
     let etag = known.then(|| tag_text(got.record.tag()));
@@ -131,9 +131,9 @@ fn one(sibling: &Sibling, now_ms: u64) -> Reply {
     ])
 }
 
-/// Returns the result of a write.
+/// Builds the reply to a write.
 fn written(service: &Service, key: &Key, request: RequestId, done: &Done) -> Reply {
-    // Gives an ETag only if the key has no siblings, since its tag would stand for all of them.
+    // Return an ETag only if the key has no siblings, since the tag would cover all of them.
     let etag = (done.siblings == 1 && done.dot.n > 0).then(|| tag_text(tag_of([done.dot])));
     Reply::Map(vec![
         pair("context", Reply::Text(done.context.to_token(key, &service.cluster.secret))),

@@ -1,10 +1,9 @@
-//! Turns the rules of Redis into rights, and back. Redis keeps commands and keys apart: a user may run these commands,
-//! on those keys. A right here joins the two. So each rule must have an effect together with the others; a rule that
-//! has none would be forgotten, and is refused.
+//! Converts between Redis ACL rules and permissions. Redis lists a user's commands and keys separately, whereas a permission combines the
+//! two. So each rule must take effect in combination with the others. A rule with no effect could not be stored, and is rejected.
 //!
-//! A pattern of keys is one of the bucket `default`, which is database 0. Redis has no word for the keys of other
-//! buckets: they stand in parentheses, as a right names them. So `~(carts/u4)*` are the keys of `carts` that begin with
-//! `u4`. [`apply`] understands all that [`text`] writes.
+//! A key pattern refers to the bucket `default`, which is database 0. Redis has no syntax for other buckets, so they are written in
+//! parentheses, as in a permission: `~(carts/u4)*` matches the keys of `carts` that begin with `u4`. [`apply`] parses everything that
+//! [`text`] writes.
 
 use crate::doors::resp::conn::permissions::CHANNELS;
 use crate::keys::databases;
@@ -14,10 +13,10 @@ use bytes::Bytes;
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
 use std::collections::BTreeSet;
 
-/// The rules of a user about commands and keys.
+/// A user's command and key rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
-    /// Whether the user may run all commands, also those that need an administrator.
+    /// Whether the user may run all commands, including admin commands.
     all: bool,
     read: bool,
     write: bool,
@@ -54,7 +53,7 @@ impl Rules {
         }
     }
 
-    /// Returns the rights that these rules give, or one sentence that says why they cannot be kept.
+    /// Returns the permissions that these rules grant, or a sentence that explains why they cannot be stored.
     fn grants(&self) -> Result<BTreeSet<Grant>, String> {
         let everything = || Scope::Everything;
         let mut keys = self.keys.iter().filter(|(scope, ..)| !self.all || !is_of_channels(scope));
@@ -62,7 +61,7 @@ impl Rules {
         if self.all {
             return match self.keys.is_empty() || is_limited {
                 false => Ok([Grant { right: Right::Admin, scope: everything() }].into()),
-                true => Err("+@all includes orders to the whole cluster, and needs all keys: use +@read +@write for some keys, or allkeys for an administrator".to_owned()),
+                true => Err("+@all includes admin commands for the whole cluster, and needs all keys: use +@read +@write for some keys, or allkeys for an administrator".to_owned()),
             };
         }
         let mut grants = BTreeSet::new();
@@ -109,7 +108,7 @@ impl Rules {
     }
 }
 
-/// Writes these keys as a pattern without the star at its end; [`keys`] reads it back.
+/// Renders a scope as a pattern without its trailing `*`. [`keys`] parses it back.
 fn pattern(scope: &Scope) -> String {
     if let Scope::Keys(bucket, prefix) = scope
         && let Ok(plain) = std::str::from_utf8(prefix)
@@ -123,7 +122,7 @@ fn pattern(scope: &Scope) -> String {
     right.split_once(':').map(|(_, keys)| format!("({keys})")).unwrap_or_default()
 }
 
-/// Writes the passwords and rights of a user as rules.
+/// Renders a user's passwords and permissions as rules.
 pub(super) fn text(user: &User) -> String {
     let rules = Rules::of(user);
     let tokens = user.tokens.iter().map(|hash| format!("#{}", tokens::hex(hash)));
@@ -131,8 +130,8 @@ pub(super) fn text(user: &User) -> String {
     all.filter(|rule| !rule.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns rules for the audit log, each after a space. It leaves out passwords and their hashes, and also every word
-/// that is no rule, since that may be a password whose sign was forgotten.
+/// Renders rules for the audit log, each preceded by a space. Omits passwords and their hashes, and any word that is not a rule, since that
+/// may be a password with its `>` missing.
 pub(super) fn without_secrets(given: &[Bytes]) -> String {
     let rules = given.iter().map(|rule| String::from_utf8_lossy(rule));
     let shown = rules.filter(|rule| {
@@ -209,7 +208,7 @@ pub(super) fn apply(mut user: User, given: &[Bytes]) -> Result<User, String> {
     Ok(user)
 }
 
-/// Reads a pattern of channels.
+/// Parses a channel pattern.
 fn channels(pattern: &[u8]) -> Result<Scope, String> {
     match pattern {
         b"*" => Ok(Scope::Bucket(CHANNELS.to_owned())),
@@ -217,7 +216,7 @@ fn channels(pattern: &[u8]) -> Result<Scope, String> {
             Ok(Scope::Keys(CHANNELS.to_owned(), Bytes::copy_from_slice(prefix)))
         }
         _ => Err(format!(
-            "rights are for channels that begin alike, and the pattern {} means others: write it as PREFIX*",
+            "permissions apply to channel prefixes, and the pattern {} is not a prefix: write it as PREFIX*",
             String::from_utf8_lossy(pattern)
         )),
     }
@@ -242,7 +241,7 @@ fn keys(pattern: &[u8]) -> Result<Scope, String> {
             Ok(Scope::Keys(databases::BUCKETS[0].to_owned(), Bytes::copy_from_slice(prefix)))
         }
         _ => Err(format!(
-            "rights are for keys that begin alike, and the pattern {} means others: write it as PREFIX*",
+            "permissions apply to key prefixes, and the pattern {} is not a prefix: write it as PREFIX*",
             String::from_utf8_lossy(pattern)
         )),
     }
@@ -255,7 +254,7 @@ fn unknown(rule: &[u8]) -> String {
     )
 }
 
-/// The characters that mean something else than themselves in a pattern.
+/// The special characters of a glob pattern.
 const GLOB: &str = "*?[\\";
 const WORDS: [&str; 11] = [
     "on",
@@ -270,9 +269,9 @@ const WORDS: [&str; 11] = [
     "allchannels",
     "resetchannels",
 ];
-/// How many bytes of a rule an error repeats.
+/// The maximum number of bytes of a rule that an error quotes.
 const SHOWN_BYTES_MAX: usize = 64;
-/// How many bytes of rules the audit log has.
+/// The maximum number of bytes of rules in an audit log entry.
 const LOGGED_BYTES_MAX: usize = 1 << 10;
 
 #[cfg(test)]
@@ -357,7 +356,7 @@ mod tests {
             (&User::default(), "~app:*", "without a command"),
             (&User::default(), "+@read", "without keys"),
             (&User::default(), "~app:* +@all", "use +@read +@write for some keys"),
-            (&User::default(), "~a*b +@read", "begin alike"),
+            (&User::default(), "~a*b +@read", "is not a prefix"),
             (&User::default(), "~a* +get", "'+get' is not known"),
             (&reader, "+@write", "without keys"),
             (&reader, "<never-had-this-password", "no such password"),
