@@ -1,8 +1,7 @@
-//! Commands over all keys: SCAN, KEYS, RANDOMKEY, DBSIZE.
+//! Keyspace commands: SCAN, KEYS, RANDOMKEY and DBSIZE.
 //!
-//! SCAN goes through the partitions in order, and through the keys of each in the order of their hashes. A key keeps
-//! its place when others are added or deleted. So any node can continue from a cursor, and SCAN finds every key that
-//! exists during the whole scan.
+//! SCAN visits the partitions in order, and each partition's keys in hash order. A key keeps its position when others are added or deleted.
+//! So any node can resume from a cursor, and SCAN returns every key that exists throughout the scan.
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::conn::scope::Scope;
@@ -35,8 +34,8 @@ pub(crate) async fn scan(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
     let mut found = Vec::new();
     let mut looked_into = 0;
     while place.partition < service.partitions() {
-        // A call also ends after PARTITIONS_MAX partitions. In a small database most of them are empty, and a call
-        // that only counted keys would look into all.
+        // A call also stops after PARTITIONS_MAX partitions. In a small database most of them are empty, so a limit on keys alone would let
+        // one call scan them all.
         if found.len() >= options.count || looked_into == PARTITIONS_MAX {
             return page(Some(place), found);
         }
@@ -69,7 +68,7 @@ fn page(next: Option<Place>, found: Vec<Reply>) -> Reply {
 #[derive(Clone, Copy)]
 struct Place {
     partition: usize,
-    /// The first hash of the partition that the client has not got yet.
+    /// The first hash in the partition that has not been returned yet.
     hash: u64,
 }
 
@@ -81,7 +80,7 @@ impl Place {
     }
 }
 
-/// Collects the next keys of a partition, in the order of their hashes.
+/// Collects the next keys of a partition, in hash order.
 #[derive(Default)]
 struct Next {
     from: u64,
@@ -115,7 +114,7 @@ fn hash(key: &[u8]) -> u64 {
 
 struct Options {
     pattern: Pattern,
-    /// The beginning that all keys have which match the pattern.
+    /// The prefix shared by all keys that match the pattern.
     prefix: Bytes,
     count: usize,
     /// The type that the client wants, as TYPE names it.
@@ -144,7 +143,7 @@ impl Options {
     }
 }
 
-/// Returns the type of what is under a key, as TYPE names it.
+/// Returns a key's type, as TYPE names it.
 fn kind_name(record: &Record) -> &'static str {
     let elements = record.last_written().and_then(elements_of);
     type_name(elements.map(|elements| elements.kind()))
@@ -161,7 +160,7 @@ pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
     let partitions = stream::iter(0..service.partitions()).map(async |partition| {
         let mut keys = Vec::new();
         let take = |key: Bytes, _: &Record| {
-            // Keeps no more keys once they exceed the limit, since KEYS is refused then.
+            // Stop collecting once the limit is exceeded, since KEYS then fails anyway.
             if bytes.get() <= bytes_max && pattern.matches(&key) {
                 bytes.set(bytes.get() + key.len() + KEY_OVERHEAD_BYTES);
                 keys.push(Reply::Value(key));
@@ -183,7 +182,7 @@ pub(crate) async fn keys(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Rep
     Reply::Array(found)
 }
 
-/// `RANDOMKEY`: starts at a random partition, and answers a random key of the first partition that has any.
+/// `RANDOMKEY`: starts at a random partition, and returns a random key from the first one that is not empty.
 pub(crate) async fn randomkey(shard: &RespShard, scope: Scope) -> Reply {
     let service = &shard.service;
     let count = service.partitions();
@@ -217,7 +216,7 @@ pub(crate) async fn dbsize(shard: &RespShard, scope: Scope) -> Reply {
     }
 }
 
-/// `CLUSTER COUNTKEYSINSLOT slot`: looks at all keys, since the store does not know slots.
+/// `CLUSTER COUNTKEYSINSLOT slot`: scans all keys, since the store has no index by hash slot.
 pub(crate) async fn count_in_slot(shard: &RespShard, scope: Scope, slot: u16) -> Reply {
     let service = &shard.service;
     let counts = stream::iter(0..service.partitions()).map(async |partition| {
@@ -240,13 +239,13 @@ pub(crate) async fn count_in_slot(shard: &RespShard, scope: Scope, slot: u16) ->
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Size {
     pub(crate) keys: u64,
-    /// How many of them expire, and how long these live on average, in milliseconds.
+    /// How many of them expire, and their average TTL in milliseconds.
     pub(crate) expires: u64,
     pub(crate) ttl_ms: u64,
 }
 
-/// Counts the keys of one partition after the other, until there are enough to estimate the rest. Up to [`DBSIZE_COUNTED_MAX`]
-/// keys the result is exact, except for changes meanwhile. Beyond that it is an estimate within a few percent.
+/// Counts keys partition by partition, until there are enough to estimate the rest. Up to [`DBSIZE_COUNTED_MAX`] keys the result is exact,
+/// apart from concurrent changes. Beyond that it is an estimate within a few percent.
 pub(crate) async fn size(service: &Service, scope: Scope) -> Result<Size, Box<Failure>> {
     let partitions = service.partitions() as u64;
     let now_ms = service.cluster.time_ms();
@@ -293,19 +292,17 @@ async fn each_key(
     listing.each(service, PartitionId(partition as u16), take).await
 }
 
-/// How many bits of a hash a cursor has. With the bits of the partition's number a cursor has 52, so that JavaScript
-/// can hold a cursor exactly.
+/// The number of hash bits in a cursor. With the partition number that makes 52 bits, which JavaScript can represent exactly.
 const HASH_BITS: u32 = 40;
-/// An answer may have at least this many keys of one partition, even if the client asks for fewer: each call has to
-/// read the whole partition.
+/// A reply may have this many keys of one partition even if the client asks for fewer, because each call has to read the whole partition.
 const KEYS_MIN: usize = 1024;
 /// The most keys that a client can ask for at once.
 const COUNT_MAX: usize = 16_384;
 /// How many partitions one call of SCAN reads.
 const PARTITIONS_MAX: usize = 64;
-/// How many partitions are read at the same time.
+/// How many partitions are read concurrently.
 const AHEAD: usize = 8;
-/// The memory that a key takes in an answer, in addition to its bytes.
+/// The memory that a key takes in a reply, in addition to its bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
 #[cfg(test)]

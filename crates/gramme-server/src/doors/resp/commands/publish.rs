@@ -1,4 +1,4 @@
-//! PUBLISH, SPUBLISH and PUBSUB: commands about the subscribers of all nodes.
+//! PUBLISH, SPUBLISH and PUBSUB, which span the subscribers of all nodes.
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::session::{unknown_subcommand, wrong_number};
@@ -19,7 +19,7 @@ impl Publish {
     pub(crate) fn parse(args: &[Bytes]) -> Result<Publish, Reply> {
         if sentinel_events::is_reserved(&args[1]) {
             return Err(Reply::err(
-                "clients take messages of this channel for news of a sentinel, so nobody can publish there: choose another name",
+                "this channel is reserved for sentinel events, so nobody can publish there: choose another name",
             ));
         }
         let is_of_slot = args[0].eq_ignore_ascii_case(b"spublish");
@@ -27,13 +27,13 @@ impl Publish {
         Ok(Publish { subject, channel: args[1].clone(), message: args[2].clone() })
     }
 
-    /// Sends the message before it waits for anything, so that messages which run together stay in order.
+    /// Sends the message before the first await, so that messages published in one batch stay in order.
     pub(crate) async fn run(&self, shard: &RespShard) -> Reply {
         Reply::Integer(shard.relay.publish(self.subject, &self.channel, &self.message).await as i64)
     }
 }
 
-/// `PUBSUB question [argument...]`.
+/// `PUBSUB subcommand [argument...]`.
 pub(crate) async fn pubsub(shard: &RespShard, args: &[Bytes]) -> Reply {
     let relay = &shard.relay;
     let question = &*word(&args[1]);

@@ -1,4 +1,4 @@
-//! Finds the script of EVAL and EVALSHA, and runs the command SCRIPT.
+//! Looks up the script for EVAL and EVALSHA, and implements SCRIPT.
 
 mod queries;
 
@@ -17,7 +17,7 @@ use gramme_wire::resp::Reply;
 pub(in crate::doors::resp) use queries::answer as answer_query;
 use std::time::{Duration, Instant};
 
-/// Finds the script of `EVAL script numkeys key... arg...` or one of its kin.
+/// Returns the script of `EVAL script numkeys key... arg...` or one of its variants.
 pub(crate) fn text_of(entry: &Entry, args: &[Bytes], service: &Service) -> Result<Text, Reply> {
     script::keys_among(args)?;
     let scripts = &service.cluster.scripts;
@@ -30,20 +30,20 @@ pub(crate) fn text_of(entry: &Entry, args: &[Bytes], service: &Service) -> Resul
     Ok(text)
 }
 
-/// Returns whether this is an EVALSHA of a script that this node lacks.
+/// Returns whether this is an EVALSHA of a script that this node does not have.
 pub(crate) fn is_lacking(service: &Service, args: &[Bytes]) -> bool {
     let is_evalsha = args[0].get(..7).is_some_and(|start| start.eq_ignore_ascii_case(b"evalsha"));
     is_evalsha && args.get(1).is_some_and(|name| service.cluster.scripts.find(&word(name)).is_none())
 }
 
-/// Asks the other nodes for those of these scripts that this one lacks.
+/// Fetches from other nodes those of the named scripts that this node does not have.
 pub(crate) async fn fetch(shard: &RespShard, names: &[Bytes]) {
     let service = &shard.service;
     let lacking = |names: &[Bytes]| -> Vec<Bytes> {
         let names = names.iter().filter(|name| name.len() == NAME_BYTES).map(word);
         names.filter(|name| service.cluster.scripts.find(name).is_none()).map(Bytes::from).collect()
     };
-    // A node that has just started may not have met the others yet.
+    // A node that has just started may not have connected to the others yet.
     let deadline = Instant::now() + Duration::from_millis(REQUEST_MS);
     while Instant::now() < deadline && shard.redis.waits_for(service).await.is_some() {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -52,7 +52,7 @@ pub(crate) async fn fetch(shard: &RespShard, names: &[Bytes]) {
         let mut wanted = lacking(names);
         while !wanted.is_empty() {
             shard.relay.fetch_scripts(wanted.clone()).await;
-            // An answer leaves scripts out if they are large together.
+            // A reply omits some scripts if their total size is large.
             let before = std::mem::replace(&mut wanted, lacking(names)).len();
             if wanted.len() >= before {
                 break;
@@ -118,6 +118,6 @@ async fn flush(session: &Session, shard: &RespShard) -> Reply {
     Reply::Ok
 }
 
-/// The hexadecimal digits of a SHA-1.
+/// The length of a SHA-1 in hexadecimal.
 const NAME_BYTES: usize = 40;
 const NAMES_PER_QUESTION: usize = 1000;

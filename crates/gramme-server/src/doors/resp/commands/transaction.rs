@@ -15,10 +15,10 @@ use gramme_wire::resp::Reply;
 use gramme_wire::transact;
 use std::collections::BTreeMap;
 
-/// The keys that a client watches, with what it saw.
+/// The keys that a client watches, and their state at WATCH.
 pub(crate) type Watched = BTreeMap<Key, transact::Watched>;
 
-/// The commands of a connection since MULTI.
+/// The commands that a connection has queued since MULTI.
 #[derive(Default)]
 pub(crate) struct Queue {
     commands: Vec<Vec<Bytes>>,
@@ -68,7 +68,7 @@ impl Queue {
     }
 }
 
-/// Returns the error for a command over keys whose subcommand is wrong, if it is.
+/// Returns the error for a key command with an invalid subcommand.
 fn bad_subcommand(entry: &Entry, args: &[Bytes]) -> Option<Reply> {
     match entry.run {
         table::Run::Keys(kind) if help::has_subcommands(entry.name) => kind(args).err(),
@@ -76,7 +76,7 @@ fn bad_subcommand(entry: &Entry, args: &[Bytes]) -> Option<Reply> {
     }
 }
 
-/// Returns whether a command runs at once between MULTI and EXEC, and is not queued.
+/// Returns whether a command runs immediately between MULTI and EXEC, instead of being queued.
 pub(crate) fn is_about_transactions(entry: &Entry) -> bool {
     matches!(entry.name, "multi" | "exec" | "discard" | "watch" | "reset" | "quit")
 }
@@ -173,7 +173,7 @@ pub(crate) fn exec<'a>(session: &'a mut Session, shard: &'a RespShard, _: &'a [B
     })
 }
 
-/// UNSUBSCRIBE replies with the messages that still wait for the client. They must come before the array, which has no place for them.
+/// UNSUBSCRIBE's reply includes the messages still pending for the client. They cannot go inside EXEC's array, so they are sent before it.
 fn reply_of_exec(mut replies: Vec<Reply>) -> Reply {
     let mut messages = Vec::new();
     for reply in &mut replies {
@@ -192,5 +192,5 @@ fn is_message(reply: &Reply) -> bool {
     matches!(reply, Reply::Push(parts) if matches!(parts.first(), Some(Reply::Value(kind)) if kind.ends_with(b"message")))
 }
 
-/// The room that each command has in the reply of EXEC, however large the replies before it are: enough for an error.
+/// The bytes reserved for each command in EXEC's reply, however large the earlier replies are: enough for an error.
 pub(crate) const RESERVED_BYTES: usize = 256;

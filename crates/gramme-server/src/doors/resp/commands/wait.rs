@@ -16,12 +16,12 @@ use tokio::time::Instant;
 
 /// A WAIT or WAITAOF.
 pub(crate) struct AwaitedCopies {
-    /// How many copies the client wants, with the first.
+    /// How many copies the client wants, including the first.
     wanted: u8,
     counted: Counted,
-    /// `None` to wait for ever.
+    /// The deadline, or `None` to wait forever.
     end: Option<Instant>,
-    /// When the homes are asked again, and the pause after that.
+    /// When to query the homes again, and the pause after that.
     next: Instant,
     pause: Duration,
     _blocked: Arc<()>,
@@ -57,7 +57,7 @@ impl AwaitedCopies {
         })
     }
 
-    /// Returns the reply by what is known now.
+    /// Returns the reply based on what is known now.
     pub(crate) fn reply(&self, shard: &RespShard) -> Reply {
         let copies = i64::from(self.copies(shard));
         let replicas = Reply::Integer((copies - 1).max(0));
@@ -79,7 +79,7 @@ impl AwaitedCopies {
         tokio::time::sleep_until(self.end.map_or(self.next, |end| end.min(self.next))).await;
     }
 
-    /// Asks the homes about the writes that lack copies. Returns `None` if the client still waits.
+    /// Queries the homes about the writes that have too few copies. Returns `None` if the client must keep waiting.
     pub(crate) async fn again(&mut self, shard: &RespShard) -> Option<Reply> {
         let is_lacking =
             |receipt: &Receipt| self.count(receipt) < self.wanted.min(shard.node.layout().n() as u8);
@@ -87,7 +87,7 @@ impl AwaitedCopies {
         let asking = stream::iter(lacking)
             .for_each_concurrent(ASKED_TOGETHER, |receipt| shard.confirm(receipt, self.wanted));
         let limit = Instant::now() + Duration::from_millis(REQUEST_MS);
-        // What has been confirmed by then counts.
+        // On timeout, whatever has been confirmed so far counts.
         let _ = tokio::time::timeout_at(self.end.map_or(limit, |end| end.min(limit)), asking).await;
         (self.next, self.pause) = (Instant::now() + self.pause, (2 * self.pause).min(PAUSE_MAX));
         self.finished(shard)

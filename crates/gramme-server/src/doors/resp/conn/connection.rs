@@ -1,5 +1,5 @@
-//! The connection of a client. Answers leave while further commands arrive, because a client may write a whole pipeline
-//! before it reads the first answer.
+//! A client's connection. Replies are sent while more commands arrive, because a client may write a whole pipeline before it reads the
+//! first reply.
 
 use crate::config::tls::ClientStream;
 use crate::net::emptied;
@@ -19,11 +19,11 @@ use tokio::time::timeout;
 
 pub(crate) struct Connection {
     socket: ClientStream,
-    /// The answers that have not left yet.
+    /// The replies that have not been sent yet.
     pub(crate) answers: Outgoing,
-    /// Whether the socket has not taken everything. A secured connection may keep a part back until it is flushed.
+    /// Whether the last send was incomplete. A TLS connection may buffer data until it is flushed.
     is_sending: bool,
-    /// The deliveries of popped elements that are among the answers. If they are dropped, the elements are put back.
+    /// The deliveries of popped elements among the replies. If they are dropped, the elements are put back.
     deliveries: Vec<Delivery>,
     reader: Reader,
 }
@@ -32,16 +32,16 @@ pub(crate) struct Connection {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reader {
     Connected,
-    /// The client has hung up. If it is gone, its machine resets the connection when the answers arrive.
+    /// The client has closed its side. If it is gone entirely, its machine resets the connection when the replies arrive.
     MaybeGone,
     /// The client has closed only its sending half, and still reads.
     HalfClosed,
 }
 
 pub(crate) enum Moved {
-    /// The client has taken answers.
+    /// Replies were sent.
     Sent,
-    /// So many bytes have come; none if the client sends nothing more.
+    /// This many bytes were read; 0 if the client has stopped sending.
     Read(usize),
 }
 
@@ -56,7 +56,7 @@ impl Connection {
         }
     }
 
-    /// Takes the deliveries of the answers that are about to be sent.
+    /// Takes over the deliveries for the replies that are about to be sent.
     pub(crate) fn deliver(&mut self, deliveries: &mut Vec<Delivery>) {
         if !deliveries.is_empty() && self.reader == Reader::Connected && self.socket.has_hung_up() {
             self.reader = Reader::MaybeGone;
@@ -64,7 +64,7 @@ impl Connection {
         self.deliveries.append(deliveries);
     }
 
-    /// Ends the deliveries once all answers have left. Fails if the client was gone before that.
+    /// Completes the deliveries once all replies are sent. Fails if the client was gone before that.
     ///
     /// A reset from a client that was still connected proves nothing: Jedis resets every connection that it closes.
     pub(crate) async fn confirm_deliveries(&mut self) -> io::Result<()> {
@@ -81,17 +81,17 @@ impl Connection {
         Ok(())
     }
 
-    /// Returns how many bytes of answers the client has not taken yet.
+    /// Returns how many bytes of replies have not been sent yet.
     pub(crate) fn unread(&self) -> usize {
         self.answers.remaining()
     }
 
-    /// Returns whether answers are still on their way to the client.
+    /// Returns whether any replies are still being sent.
     pub(crate) fn is_sending(&self) -> bool {
         self.is_sending || self.answers.has_remaining()
     }
 
-    /// Sends what the client takes at once.
+    /// Sends as much as possible without blocking.
     pub(crate) fn send_now(&mut self) -> io::Result<()> {
         if !self.is_sending() {
             return Ok(());
@@ -101,7 +101,7 @@ impl Connection {
         sent.unwrap_or(Ok(()))
     }
 
-    /// Sends answers, or reads at most `most` bytes into `buf`, whichever is possible first.
+    /// Sends replies, or reads up to `max_bytes` into `buf`, whichever is possible first.
     pub(crate) async fn exchange(&mut self, buf: &mut BytesMut, most: usize) -> io::Result<Moved> {
         poll_fn(|cx| {
             if self.is_sending() {
@@ -128,13 +128,13 @@ impl Connection {
         .await
     }
 
-    /// Ends the connection at once.
+    /// Closes the connection immediately.
     pub(crate) async fn end(self) {
         self.socket.end().await;
     }
 
-    /// Ends the connection once the client has its last answers. Drops what the client still sends: if a connection is
-    /// closed before that was read, the system resets it, and the client may never see the answers.
+    /// Closes the connection once the client has its last replies. Meanwhile discards what the client still sends: closing a socket with
+    /// unread input causes a reset, and the client might never see the replies.
     pub(crate) async fn part(mut self) {
         let mut unheard = BytesMut::with_capacity(DROPPED_AT_ONCE);
         let (mut dropped, mut has_ended, mut has_told) = (0, false, false);
@@ -159,14 +159,14 @@ impl Connection {
     }
 }
 
-/// Sends all answers. If this is given up in the middle, the next call goes on from there.
+/// Sends all replies. Cancel-safe: the next call resumes where this one stopped.
 async fn send(socket: &mut ClientStream, answers: &mut Outgoing) -> io::Result<()> {
     write_all(socket, answers).await?;
     socket.flush().await
 }
 
-/// How long a client may neither read nor write before a connection that ends is closed.
+/// How long a graceful close waits for a client that neither reads nor writes.
 const FAREWELL: Duration = Duration::from_millis(SILENT_WANTED_MS);
-/// How long the reset of a client that is gone may take to arrive. A delivery must still end in time afterwards.
+/// How long to wait for the reset from a client that is gone. It must leave enough time to complete the delivery.
 const RESET_WAIT: Duration = Duration::from_millis(DELIVERY_MS / 6);
 const DROPPED_AT_ONCE: usize = 64 << 10;

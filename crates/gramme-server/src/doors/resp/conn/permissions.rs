@@ -1,4 +1,4 @@
-//! Refuses commands for which a user lacks the right. Administrators do not come here.
+//! Checks that a user has the permissions for a command. Administrators skip this check.
 
 use super::scope::Scope;
 use crate::doors::resp::dispatch::handlers::{Handler, handler};
@@ -35,7 +35,7 @@ pub(crate) fn check(
     )))
 }
 
-/// Returns the right that the client lacks, as `gramme user grant` takes it.
+/// Returns the permission that the client lacks, in the syntax of `gramme user grant`.
 fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[Bytes]) -> Option<String> {
     let with = |right: Right, bucket: &str, prefix: &[u8]| {
         (!who.may_with(right, bucket, prefix)).then(|| format!("{}:{bucket}", right.as_str()))
@@ -43,7 +43,7 @@ fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[By
     let all = |right: Right| (!who.may(right)).then(|| right.as_str().to_owned());
     let of_keys = |rights: &[Right]| {
         if let Some(Handler::Gramme(parse)) = handler(entry) {
-            // If the arguments are wrong, the client gets the error of the command.
+            // If the arguments are invalid, let the command report its own error.
             let command = parse(args, scope.bucket(), service).ok()?;
             let key = command.key();
             return rights.iter().find_map(|right| with(*right, key.bucket(), key.key()));
@@ -80,7 +80,7 @@ fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[By
                 (!who.may_something_in(bucket)).then(|| format!("{}:{bucket}", Read.as_str()))
             }
             "eval" | "evalsha" | "eval_ro" | "evalsha_ro" => {
-                // If the arguments are wrong, the client gets the error of the command.
+                // If the arguments are invalid, let the command report its own error.
                 let keys = script::keys_among(args).unwrap_or_default();
                 let rights = if entry.writes() { &[Read, Write][..] } else { &[Read] };
                 keys.iter().find_map(|key| rights.iter().find_map(|right| with(*right, scope.bucket(), key)))
@@ -111,23 +111,22 @@ fn lacking(service: &Service, who: &Who, scope: Scope, entry: &Entry, args: &[By
     }
 }
 
-/// Returns whether a client may subscribe to a channel, or to all that match a pattern. Sentinels tell their events to
-/// every user.
+/// Returns whether a client may subscribe to a channel, or to all that match a pattern. Sentinel events are open to every user.
 pub(crate) fn may_hear(who: &Who, subject: Subject, name: &[u8]) -> bool {
     let prefix = if subject == Subject::Pattern { glob::prefix(name) } else { name };
     sentinel_events::is_public(subject, name) || who.may_with(Read, CHANNELS, prefix)
 }
 
-/// The bucket under whose name rights on channels are given. It holds no keys.
+/// The pseudo-bucket under which channel permissions are granted. It holds no keys.
 pub(crate) const CHANNELS: &str = "redis-channels";
 
-/// Returns how all keys begin that the option MATCH lets through. `plain` makes a pattern of the option's value.
+/// Returns the prefix shared by all keys that the MATCH option accepts. `to_pattern` converts the option's value into a pattern.
 fn prefix_in(options: &[Bytes], plain: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
     let pattern = option(options, "match").map(|pattern| plain(pattern)).unwrap_or_default();
     glob::prefix(&pattern).to_vec()
 }
 
-/// Returns the value of an option. Of several with the same name the last counts, as it does for the commands.
+/// Returns an option's value. If it is repeated, the last one wins, as in the commands themselves.
 fn option<'a>(options: &'a [Bytes], name: &str) -> Option<&'a Bytes> {
     options.chunks_exact(2).rev().find(|pair| word(&pair[0]) == name).map(|pair| &pair[1])
 }

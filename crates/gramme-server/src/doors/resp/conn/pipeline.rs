@@ -22,17 +22,17 @@ use gramme_wire::{Failure, Outgoing};
 use std::cell::Cell;
 use std::time::Instant;
 
-/// Whether the buffer may hold another whole command.
+/// Whether the buffer may hold another complete command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Taken {
-    /// The buffer may hold another whole command.
+    /// The buffer may hold another complete command.
     Some,
-    /// The buffer holds no whole command: more bytes must arrive first.
+    /// The buffer holds no complete command: more bytes must arrive first.
     All,
 }
 
-/// Answers the commands that have arrived whole. Stops early if many answers wait to be written, and after a stretch of a
-/// long pipeline, so that the client gets the first answers and others have their turn.
+/// Runs the complete commands in the buffer, and queues their replies. Stops early if many replies are unsent, or partway through a long
+/// pipeline, so that the client gets its first replies and other clients are not starved.
 pub(crate) async fn take_commands(
     shard: &RespShard,
     session: &mut Session,
@@ -114,7 +114,7 @@ pub(crate) async fn take_commands(
             Dispatched::Session(entry) => {
                 batch.finish(shard, session, out).await;
                 let answer = session.execute(shard, entry, &args).await;
-                // The command may hold a password, which the log of slow commands must not show.
+                // The command may contain a password, which the slow log must not show.
                 let args = if entry.may_hold_password() { Vec::new() } else { args };
                 reply(shard, session, out, Op::Other, &Began::new(args, started), &answer);
             }
@@ -131,8 +131,7 @@ pub(crate) struct Batch {
     commands: Vec<(Command, Began)>,
     /// How many keys its commands read. There is no limit for the first command.
     reads: usize,
-    /// How many keys may be read at the same time, by the size of the latest values: the answers of all of them are in
-    /// memory together.
+    /// How many keys may be read concurrently. It adapts to the size of recent values, since all their replies are in memory at once.
     reads_max: usize,
 }
 
@@ -162,7 +161,7 @@ impl Batch {
         self.commands.push((command, began));
     }
 
-    /// Runs all commands of the batch, and answers them in order.
+    /// Runs all commands of the batch, and replies in order.
     async fn finish(&mut self, shard: &RespShard, session: &Session, out: &mut Outgoing) {
         let (reads, before) = (std::mem::take(&mut self.reads), out.remaining());
         self.run(shard, session, out).await;
@@ -185,7 +184,7 @@ impl Batch {
             }
             (Some(first), _) => {
                 let all: Vec<(Command, Began)> = std::iter::once(first).chain(commands).collect();
-                // The replies are all in memory together. The client must learn what became of a write.
+                // All replies are in memory at once. A write's reply is never dropped: the client must learn its outcome.
                 let replied = Cell::new(0);
                 let run = async |command: &Command| {
                     let answer = command.run(shard).await;
@@ -205,7 +204,7 @@ impl Batch {
     }
 }
 
-/// Runs neighbours in a pipeline in order, in as few rounds as their replies allow.
+/// Runs consecutive commands of a pipeline in order, in as few rounds as the size of their replies allows.
 async fn run_in_rounds(
     shard: &RespShard,
     session: &Session,
@@ -230,7 +229,7 @@ async fn run_in_rounds(
                 }
             };
         for ((command, began), answer) in left.iter().zip(&replies) {
-            // The client must learn what became of a write.
+            // A write's reply is never dropped: the client must learn its outcome.
             let is_too_much = !command.writes() && out.remaining() + answer.size() > UNREAD_CLIENT_BYTES_MAX;
             reply(
                 shard,
@@ -256,7 +255,7 @@ fn reads_of(command: &Command) -> usize {
     if command.writes() { 0 } else { command.keys().count() }
 }
 
-/// Writes the answer to a command, and counts the command.
+/// Writes a command's reply, and records it in the metrics and the slow log.
 pub(crate) fn reply(
     shard: &RespShard,
     session: &Session,
@@ -288,7 +287,7 @@ fn is_http(args: &[Bytes]) -> bool {
 
 /// How many commands of one client run together.
 const BATCH_MAX: usize = 128;
-/// How many keys are read at the same time before the size of a value is known.
+/// How many keys are read concurrently before any value size is known.
 const READS_FIRST: usize = 8;
-/// After how many bytes of commands the client gets its first answers.
+/// After this many bytes of commands, the replies so far are sent.
 const STRETCH_BYTES: usize = 64 << 10;

@@ -19,7 +19,7 @@ pub(crate) struct Scope {
     /// Whether the user may read and write every bucket, so that its scripts may call SELECT and FLUSHALL.
     pub(crate) may_use_all_databases: bool,
     pub(crate) is_admin: bool,
-    /// R and W for commands that do not name them. With `None` the bucket's settings apply.
+    /// R and W for commands that do not specify them. With `None`, the bucket's settings apply.
     pub(crate) r: Option<Level>,
     pub(crate) w: Option<Level>,
 }

@@ -7,7 +7,7 @@ use crate::keys::SlowReader;
 use crate::telemetry::metrics::ShardMetrics;
 use gramme_core::limits::{ARRIVING_SMALL_BYTES, SUBSCRIBER_BYTES_MAX, UNREAD_CLIENT_BYTES_MAX};
 
-/// Notes how many bytes of answers wait for the client of a session, and disconnects whom the limits name.
+/// Records how many bytes of replies are waiting for a session's client, and disconnects clients that exceed the limits.
 pub(crate) fn note(shard: &RespShard, session: &mut Session, bytes: usize) {
     if bytes <= ARRIVING_SMALL_BYTES && !session.has_unread {
         return;
@@ -16,7 +16,7 @@ pub(crate) fn note(shard: &RespShard, session: &mut Session, bytes: usize) {
     shard.keys.unread.note(&shard.metrics, session.listed.client().clone(), bytes);
 }
 
-/// Counts and logs that a subscriber is disconnected because it has not read its messages.
+/// Counts and logs the disconnection of a subscriber that has not read its messages.
 pub(crate) fn is_behind(shard: &RespShard, session: &Session) {
     shard.metrics.event("messages_unread").inc();
     let client = session.listed.client();

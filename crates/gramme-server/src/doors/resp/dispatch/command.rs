@@ -1,4 +1,4 @@
-//! A command over keys whose arguments are checked, with the options of its connection.
+//! A key command with validated arguments, and the options of its connection.
 
 use super::handlers::{Handler, handler};
 use super::{legacy, rounds};
@@ -26,7 +26,7 @@ pub(crate) struct Command {
     what: What,
     pub(crate) scope: Scope,
     explain: bool,
-    /// The command as an executor gets it; `None` if it runs at this door.
+    /// The command in the form that is sent to an executor, or `None` if it runs at this door.
     for_round: Option<transact::Command>,
 }
 
@@ -37,7 +37,7 @@ enum What {
 }
 
 impl Command {
-    /// Reads a command. Returns `None` if the command is not about keys. The error is the answer for the client.
+    /// Parses a command. Returns `None` if it is not a key command. The error is the reply for the client.
     pub(crate) fn parse(
         entry: &Entry,
         args: &[Bytes],
@@ -64,7 +64,7 @@ impl Command {
         }))
     }
 
-    /// Returns the command as an executor gets it, if it can share a round with others.
+    /// Returns the command in the form that is sent to an executor, if it can share a round with others.
     pub(crate) fn for_round(&self) -> Option<&transact::Command> {
         self.for_round.as_ref().filter(|_| !self.explain)
     }
@@ -75,7 +75,7 @@ impl Command {
             .for_each(|key| service.load.count_in(partition_of(key, service.partitions()), self.writes()));
     }
 
-    /// Returns the same command, with the option that its answer includes the steps that were taken.
+    /// Returns the same command, set to include the steps taken in its reply.
     pub(crate) fn explained(self) -> Command {
         Command { explain: true, ..self }
     }
@@ -102,8 +102,7 @@ impl Command {
         self.op() != Op::Get
     }
 
-    /// Returns how long the client waits if the answer is null; `None` if the command never waits, and `Some(None)` if it waits
-    /// for ever.
+    /// Returns how long the client blocks if the reply is null: `None` if the command never blocks, and `Some(None)` if it blocks forever.
     pub(crate) fn patience(&self) -> Option<Option<Duration>> {
         match &self.what {
             What::Keys(KeyCommand { action: Action::Wait(patience, _), .. }) if !self.explain => {
@@ -113,7 +112,7 @@ impl Command {
         }
     }
 
-    /// Returns the operation as which the metrics count the command.
+    /// Returns the command's operation label in the metrics.
     pub(crate) fn op(&self) -> Op {
         match &self.what {
             What::Keys(command) => match command.access() {
@@ -131,7 +130,7 @@ impl Command {
         matches!(&self.what, What::Keys(command) if command.may_use_any_key())
     }
 
-    /// Returns whether the command publishes a message. Its readers may look at keys that were written before.
+    /// Returns whether the command publishes a message. Subscribers may then read keys that were written before it.
     pub(crate) fn publishes(&self) -> bool {
         matches!(self.what, What::Publish(_))
     }
@@ -148,7 +147,7 @@ impl Command {
         Reply::Counted(counts, Box::new(Reply::Map(pairs)))
     }
 
-    /// Runs a command whose client waits for elements. Also returns what is on its way to the client.
+    /// Runs a blocking command. Also returns the deliveries of the elements that it popped.
     pub(super) async fn run_waiting(&self, shard: &RespShard) -> (Reply, Vec<Delivery>) {
         if let Some(command) = self.for_round.clone().filter(|_| shard.has_rounds(self.scope.bucket())) {
             self.count_load(&shard.service);
@@ -184,7 +183,7 @@ impl Command {
         let is_past =
             |expiry: &Expiry| matches!(expiry, Expiry::At(at) if *at <= shard.service.cluster.time_ms());
         match (&command.action, command.keys().next()) {
-            // The steps that GRAMME.EXPLAIN shows of these are those of a get and a put.
+            // For these commands, GRAMME.EXPLAIN shows the steps of a get or a put.
             (Action::Get | Action::Set(..), _) if self.explain => {
                 legacy::run_alone(shard, command, client, self.scope).await
             }
@@ -212,7 +211,7 @@ impl Command {
     }
 }
 
-/// Returns the answer for a command that the cluster did not carry out.
+/// Returns the reply for a command that the cluster failed to execute.
 pub(crate) fn failed(failure: Box<Failure>) -> Reply {
     match failure.reason {
         Reason::Unexpected if failure.outcome == Outcome::NotApplied => {

@@ -1,4 +1,4 @@
-//! Reads the options of the GRAMME commands. They have the same names and limits as the headers of the HTTP door.
+//! Parses the options of the GRAMME commands. They have the same names and limits as the HTTP door's headers.
 
 use crate::doors::resp::word;
 use crate::service::Service;
@@ -13,7 +13,7 @@ use gramme_node::request::Get;
 use gramme_wire::resp::Reply;
 use gramme_wire::{Expect, Put};
 
-/// The options behind the arguments that have fixed positions.
+/// The options that follow the positional arguments.
 pub(super) struct Options {
     bucket: String,
     r: Option<Level>,
@@ -31,7 +31,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Reads the options. Each must be among `known`, and only META may be repeated.
+    /// Parses the options. Each must be in `known`, and only META may be repeated.
     pub(super) fn read(
         command: &'static str,
         bucket: &'static str,
@@ -181,7 +181,7 @@ impl Options {
     }
 }
 
-/// Returns the name of metadata in lower case. It must be valid as the end of an HTTP header's name.
+/// Returns a metadata name in lower case. It must be valid as the suffix of an HTTP header name.
 fn meta_name(name: &Bytes) -> Result<Bytes, Reply> {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if name.is_empty() || !name.iter().all(fits) {
@@ -236,5 +236,5 @@ pub(super) const DEL_OPTIONS: [&str; 12] = [
     "BUFFERED",
     "TIMEOUT",
 ];
-/// Groups of options of which a command takes only one.
+/// Groups of mutually exclusive options.
 const SAME: [&[&str]; 2] = [&["EX", "PX"], &["NX", "XX", "IFMATCH", "IFNONEMATCH"]];

@@ -1,4 +1,4 @@
-//! Answers the commands of a script that ask other nodes, such as SCAN and PUBSUB. The script then runs again with the answers.
+//! Runs a script's commands that must query other nodes, such as SCAN and PUBSUB. The script is then rerun with the replies.
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{keyspace, publish};
@@ -14,7 +14,7 @@ use gramme_core::limits::{DATABASES, SCRIPT_MEMORY_BYTES_MAX};
 use gramme_wire::Failure;
 use gramme_wire::resp::Reply;
 
-/// Adds the answer to an encoded query to those that the script has.
+/// Runs an encoded query, and adds its reply to those already collected for the script.
 pub(in crate::doors::resp) async fn answer(
     shard: &RespShard,
     scope: Scope,
@@ -24,7 +24,7 @@ pub(in crate::doors::resp) async fn answer(
     let Some(mut query) = Query::decode(encoded.clone()) else {
         return answers.push((encoded, unknown()));
     };
-    // A script that loops over SCAN gets larger pages, and as many in advance as it has had. So it runs only a few times.
+    // A script that loops over SCAN gets larger pages, and as many prefetched as it has already read, so it reruns only a few times.
     let pages = answers.iter().filter(|(earlier, _)| query.is_same_scan(earlier)).count();
     for _ in 0..pages.max(1) {
         let words = if pages > 0 { with_large_pages(&query.words) } else { query.words.clone() };
@@ -123,5 +123,5 @@ fn unknown() -> Reply {
     Reply::Unsupported("this node does not answer the command for scripts".into())
 }
 
-/// The least COUNT of such pages. They stay far below the 8,000 values that `unpack` can return.
+/// The minimum COUNT of the larger pages. They stay far below the 8,000 values that `unpack` can return.
 const PAGE_KEYS: i64 = 1000;

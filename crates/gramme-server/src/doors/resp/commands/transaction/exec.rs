@@ -1,5 +1,5 @@
-//! Runs the commands between MULTI and EXEC. Those over keys are one run, whatever their databases. PUBLISH and commands about the
-//! connection follow once that has committed. Only a command that no round can hold, such as KEYS or FLUSHDB, divides the transaction.
+//! Runs the commands between MULTI and EXEC. All key commands form one run, even across databases. PUBLISH and connection commands follow
+//! once it has committed. Only a command that cannot be part of a round, such as KEYS or FLUSHDB, splits the transaction.
 
 use super::RESERVED_BYTES;
 use crate::doors::resp::RespShard;
@@ -41,7 +41,7 @@ struct Exec<'e> {
     watched: Vec<Watched>,
     pending: Vec<Pending<'e>>,
     replies: Vec<Reply>,
-    /// The size of the replies, and what is reserved for the commands that have none yet.
+    /// The size of the replies so far, plus the bytes reserved for the remaining commands.
     replied: usize,
     has_written: bool,
 }
@@ -49,7 +49,7 @@ struct Exec<'e> {
 /// A command whose reply follows with the next commit.
 enum Pending<'e> {
     InRound(Command, bool),
-    /// It runs afterwards, with the options that the connection had at its place.
+    /// Runs after the commit, with the options that the connection had at that point in the transaction.
     Later(Dispatched, &'e [Bytes], Scope),
 }
 
@@ -142,7 +142,7 @@ impl<'e> Exec<'e> {
             Dispatched::Answered(reply) => reply,
         };
         let max = Budget::new(self.shard.service.memory.budget.buffer_bytes(usize::MAX), 0).reply_bytes_max();
-        // The client must learn what became of a write.
+        // A write's reply is never dropped: the client must learn its outcome.
         let is_too_large = !writes && reply.size() > RESERVED_BYTES && self.replied + reply.size() > max;
         self.add_reply(if is_too_large { Exceeded::ReplyBytes(max).into() } else { reply });
     }
@@ -153,7 +153,7 @@ impl<'e> Exec<'e> {
     }
 }
 
-/// Whether a command must run after those before it have committed, and before the later ones.
+/// Whether a command splits the transaction: it must run after the earlier commands have committed, and before the later ones.
 fn divides(dispatched: &Dispatched) -> bool {
     match dispatched {
         Dispatched::Data(command) => !command.publishes(),
