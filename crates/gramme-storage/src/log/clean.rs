@@ -1,11 +1,11 @@
-//! Gives back the room of overwritten and removed records. The cleaner takes the oldest segment, lets the writer append
-//! the records of it that still count at the end of the log, and makes the file spare.
+//! Log compaction, which frees the space of overwritten and removed records. It takes the oldest segment, has the writer append that
+//! segment's live records to the end of the log, and recycles the file as a spare.
 //!
-//! It always takes the *oldest* segment. So when the removal of a row goes, all older segments have gone before it, and no
-//! restart can find the row again.
+//! It always takes the *oldest* segment. So by the time a removal record is dropped, all older segments are gone, and no restart can
+//! resurrect the row.
 //!
-//! Damage costs the rows that it hits, and no more. The index still knows these rows, and they move too: as damaged ones, so
-//! that a reader is told, and not shown an older value.
+//! Damage costs only the rows that it hits. The index still knows them, and they are moved as damaged rows, so that a reader gets an error
+//! rather than an older value.
 
 use super::Shared;
 use super::disk::Disk;
@@ -22,33 +22,33 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How many spare files there should be: one for the writer, and one that only the cleaner may use up.
+/// How many spare files to keep: one for the writer, and one that only compaction may use.
 pub(super) const SPARES: usize = 2;
-/// A log of fewer segments is not cleaned.
+/// A log with no more segments than this is compacted only if the disk is nearly full.
 const SEGMENTS_MIN: usize = 4;
 
 impl<D: Disk> Shared<D> {
-    /// Returns the segment to be cleaned, if the log has grown too long, or if the disk is full and cleaning gives room.
+    /// Returns the segment to compact, if the log has too much dead data, or if the disk is nearly full and compaction would free space.
     pub(super) fn next_to_clean(&self) -> Option<Arc<Segment<D::File>>> {
         let (live, dead) = self.segments.bytes();
         let is_long = self.segments.count() > SEGMENTS_MIN && dead > live.max(self.segments.sizes.dead_min);
         let gives_room = || dead > 2 * self.segments.len_in(live) && !self.has_room(self.reserve_bytes);
-        // The writer may still be writing to the only one.
+        // The writer may still be appending to the only segment.
         let may_go = self.segments.count() > 1 && (is_long || gives_room());
         if may_go { self.segments.oldest() } else { None }
     }
 
-    /// Whether the disk has room for another segment beside this reserve.
+    /// Whether another segment fits on the disk without using the reserve.
     pub(super) fn has_room(&self, reserve_bytes: u64) -> bool {
         !self.segments.found_no_room.load(Relaxed) && self.says_room(reserve_bytes)
     }
 
-    /// Whether the disk says that it has room for another segment beside this reserve.
+    /// Like [`Self::has_space`], but goes only by the free space that the file system reports.
     fn says_room(&self, reserve_bytes: u64) -> bool {
         self.free_bytes().is_none_or(|free| free >= reserve_bytes.saturating_add(self.segments.wanted_len()))
     }
 
-    /// Sees to it that there is a spare file for a group of this length. Returns `false` if the disk has no room for one.
+    /// Ensures that there is a spare file for a group of this length. Returns `false` if the disk has no space for one.
     pub(super) fn provide(&self, len: u64) -> bool {
         if self.segments.has_spare(len) {
             return true;
@@ -61,8 +61,7 @@ impl<D: Disk> Shared<D> {
         is_made
     }
 
-    /// Hands the records of a segment that still count to the writer, but for damaged ones. Returns `false` if the store was
-    /// closed.
+    /// Queues a segment's live records for the writer, except damaged ones. Returns `false` if the store was closed.
     pub(super) fn gather(&self, segment: &Segment<D::File>) -> io::Result<bool> {
         let mut walk = Walk::synced(segment, segment.begin(), segment.synced());
         while let Some(group) = walk.next()? {
@@ -84,8 +83,8 @@ impl<D: Disk> Shared<D> {
         Ok(true)
     }
 
-    /// Makes the file of a segment spare, if all its records that count are durable elsewhere. If damaged ones are left,
-    /// hands them to the writer, and returns `false`.
+    /// Recycles a segment as a spare file, if all its live records are durable elsewhere. If damaged ones remain, queues them for the
+    /// writer and returns `false`.
     pub(super) fn retire(&self, segment: &Arc<Segment<D::File>>) -> io::Result<bool> {
         let counts = segment.live.load(Relaxed) > 0;
         let left = if counts { self.index.lying_in(segment.number) } else { Vec::new() };
@@ -101,7 +100,7 @@ impl<D: Disk> Shared<D> {
         Ok(left.is_empty())
     }
 
-    /// Returns the record of a damaged row as it is to go on: whole, if its value can be read after all.
+    /// Returns the record to write for a damaged row: an intact one if the value is still readable, or else one marked as lost.
     fn save_record(&self, segment: &Segment<D::File>, key: &[u8], place: Place) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; place.len as usize];
         read_around(&segment.file, &mut bytes, u64::from(place.at))?;
@@ -116,8 +115,8 @@ impl<D: Disk> Shared<D> {
         Ok(record)
     }
 
-    /// Writes the hint files of the segments that have grown, while the disk has room. The last segment still grows, so its
-    /// hint file is written only if `with_last` is set.
+    /// Writes the hint files of the segments that have grown, while the disk has space. The last segment is still growing, so it is
+    /// included only if `with_last` is set.
     pub(super) fn write_hints(&self, with_last: bool) {
         if self.losses.get().is_some_and(|losses| losses.unsaved.is_some()) {
             return;
@@ -128,14 +127,14 @@ impl<D: Disk> Shared<D> {
             }
             let end = segment.synced();
             let before = segment.hinted.swap(end.next, Relaxed);
-            // A start reads the segment itself if this fails.
+            // If this fails, the next start reads the segment itself.
             if matches!(hint::write(self, &segment, end), Ok(false)) {
                 segment.hinted.store(before, Relaxed);
             }
         }
     }
 
-    /// Makes spare files while there are too few and the disk has room.
+    /// Creates spare files while there are too few and the disk has space.
     pub(super) fn stock_up(&self) {
         while self.segments.spares().len() < SPARES && self.says_room(self.reserve_bytes) {
             let Ok(spare) = self.segments.make_spare(self.segments.wanted_len()) else { return };

@@ -1,5 +1,5 @@
-//! Damaged files: the log opens, and what is written from then on is there after the next start. It may refuse to open if the
-//! header of a segment is lost.
+//! Fuzz tests with damaged files: the log opens, and later writes survive the next start. It may refuse to open only if a segment's header
+//! is lost.
 
 use super::brittle::{Brittle, BrittleLog, SIZES};
 use super::disk::Disk;
@@ -63,8 +63,8 @@ fn serves(disk: &Brittle) -> bool {
     true
 }
 
-/// Damages the first and the last of the files whose names end like this. Calls `check` with the name of the file, what it became,
-/// and the disk, if the log opened.
+/// Damages the first and the last file whose name has this ending. Calls `check` with the file's name, its damaged contents, and the disk
+/// if the log opened.
 fn damage(files: &Files, ending: &str, reseal: fn(&mut [u8]), check: impl Fn(&str, &[u8], Option<&Brittle>)) {
     let valid: Files = files.iter().filter(|(name, _)| name.ends_with(ending)).cloned().collect();
     assert!(!valid.is_empty(), "the log has files with the ending {ending}");
@@ -88,7 +88,7 @@ fn damaged_segments() {
     damage(&files(), ".log", |_| {}, check_opened);
 }
 
-/// Without hint files a start knows only what the segments say.
+/// Without hint files, recovery has only the segments to go by.
 #[test]
 fn rows_of_sound_groups_outlive_damage_to_others() {
     let files: Files = files().into_iter().filter(|(name, _)| name.ends_with(".log")).collect();
@@ -102,7 +102,7 @@ fn rows_of_sound_groups_outlive_damage_to_others() {
         |name, input, opened| {
             check_opened(name, input, opened);
             let before = &files.iter().find(|file| file.0 == name).expect("the file was damaged").1;
-            // Damage copies no groups.
+            // Skip inputs in which the damage has duplicated a group.
             let Some(disk) = opened.filter(|_| heads(input) <= heads(before)) else { return };
             let (shared, _) = open(disk.clone(), 0, SIZES).unwrap_or_else(|refusal| panic!("{refusal:?}"));
             for key in sound.index.keys() {
@@ -124,7 +124,7 @@ fn check_opened(_: &str, input: &[u8], opened: Option<&Brittle>) {
     assert!(opened.is_some() || !has_header, "only a lost header prevents a start");
 }
 
-/// Returns the group of a segment that has a record here.
+/// Returns the group that contains the record at this offset.
 fn group_of(segment: &[u8], record: usize) -> &[u8] {
     let mut at = HEADER_BYTES;
     loop {

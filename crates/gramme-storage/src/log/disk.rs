@@ -1,4 +1,4 @@
-//! The files that a log lies in, as the log sees them. Tests and simulators put [`super::brittle`] in their place.
+//! The log engine's interface to the file system. Tests and simulators substitute [`super::brittle`].
 
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
@@ -16,39 +16,38 @@ pub(super) trait Disk: Send + Sync + 'static {
     /// Returns the names of all files.
     fn names(&self) -> io::Result<Vec<String>>;
     fn open(&self, name: &str) -> io::Result<Self::File>;
-    /// Makes a file of this length. Its blocks are written, so that later syncs have to write nothing but data.
+    /// Creates a file of this length and fills it with zeros, so that later syncs need not write metadata.
     fn create(&self, name: &str, len: u64) -> io::Result<Self::File>;
-    /// Writes a whole file. After a crash the file is as it was before, or as it is now.
+    /// Replaces a file atomically: after a crash it has either the old contents or the new.
     fn save(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
-    /// Removes a file. After a crash it may be there again, unless `sync_names` has returned.
+    /// Removes a file. A crash may bring it back, until `sync_names` has returned.
     fn remove(&self, name: &str) -> io::Result<()>;
     fn sync_names(&self) -> io::Result<()>;
-    /// Returns the free bytes, if the system says.
+    /// Returns the free bytes, if the system reports them.
     fn free_bytes(&self) -> Option<u64>;
     fn salt(&self) -> u64;
 }
 
 /// An open file. Its length never changes.
 pub(super) trait DiskFile: Clone + Send + Sync + 'static {
-    /// The bytes that the system reads and writes together. Where the disk cannot read one of them, it reads none.
+    /// The unit in which the system reads and writes. One bad byte makes the whole block unreadable.
     const BLOCK_BYTES: u64;
 
     fn len(&self) -> io::Result<u64>;
     fn read_at(&self, bytes: &mut [u8], at: u64) -> io::Result<()>;
-    /// Reads like `read_at` if that needs no wait for the device. Returns whether it did.
+    /// Like `read_at`, but only from the page cache. Returns whether it succeeded.
     fn read_cached(&self, bytes: &mut [u8], at: u64) -> bool;
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A directory of the operating system.
+/// A real directory.
 pub(super) struct Directory(pub(super) PathBuf);
 
 static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
-/// Behind the name of a file that is being saved.
+/// The suffix of a temporary file that is being saved.
 pub(super) const NEW: &str = ".new";
-/// A new file reaches the disk in pieces of this length. If all of it went at once, every write of the node would wait behind
-/// it.
+/// A new file is synced in pieces of this length. Syncing it all at once would stall every write of the node.
 const PIECE_BYTES: u64 = 1 << 20;
 
 impl Disk for Directory {
@@ -67,7 +66,7 @@ impl Disk for Directory {
         let path = self.0.join(name);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
         let filled = (|| {
-            // Says at once whether there is room. Some file systems cannot say it.
+            // Fail early if there is no space. Some file systems do not support this call.
             if let Err(lack @ (Errno::NOSPC | Errno::DQUOT)) =
                 fallocate(&file, FallocateFlags::empty(), 0, len)
             {
@@ -83,7 +82,7 @@ impl Disk for Directory {
             self.sync_names()
         })();
         if filled.is_err() {
-            // A part of a segment is of no use, and takes room that the disk may not have.
+            // A partial segment is useless, and takes up space that may be scarce.
             let _ = fs::remove_file(&path);
         }
         filled.map(|()| Arc::new(file))
@@ -113,7 +112,7 @@ impl Disk for Directory {
     }
 
     fn salt(&self) -> u64 {
-        // Its keys come from the system.
+        // `RandomState` is seeded by the operating system.
         RandomState::new().build_hasher().finish()
     }
 }

@@ -1,6 +1,6 @@
-//! Finds the files of a log when it is opened, and which of them are segments.
+//! Finds a log's files at startup, and sorts them into segments and spares.
 //!
-//! The header of a segment lies in its first sector, which may be damaged. Then its hint file says where it belongs.
+//! A segment's header is in its first sector, which may be damaged. Its hint file then says where the segment belongs.
 
 use super::disk::{Disk, DiskFile, NEW};
 use super::format::{HEADER_BYTES, Header};
@@ -14,16 +14,16 @@ pub(super) struct Files<F> {
     /// Oldest first.
     pub(super) segments: Vec<Found<F>>,
     pub(super) spares: Vec<Spare<F>>,
-    /// Files without a header and without a hint file: spare ones, but perhaps the newest segment.
+    /// Files with neither a header nor a hint file: usually spares, but one may be the newest segment.
     pub(super) unknown: Vec<Spare<F>>,
     pub(super) next_name: u64,
 }
 
 pub(super) struct Found<F> {
     pub(super) number: u64,
-    /// `None` if the header is damaged. The groups of the segment before then say it.
+    /// `None` if the header is damaged. It then follows from the previous segment's groups.
     pub(super) first_group: Option<u64>,
-    /// The number of the group behind those that its hint file has, if its header is damaged.
+    /// If the header is damaged: the number of the first group after those in the hint file.
     end: u64,
     pub(super) salt: u64,
     pub(super) file: Spare<F>,
@@ -47,14 +47,14 @@ pub(super) fn find<D: Disk>(disk: &D) -> Result<Files<D::File>, Refusal> {
         if !is_lost {
             read?;
         }
-        // If the mended header cannot be written, the next start mends it again.
+        // If the repaired header cannot be written, the next start repairs it again.
         let mend = || Header::mend(&header).inspect(|mended| _ = write_header(&file.file, file.len, *mended));
         match Header::decode(&header).or_else(mend) {
             Some(Header { number: 0, .. }) => files.spares.push(file),
             Some(Header { number, first_group, salt }) => {
                 files.segments.push(Found { number, first_group: Some(first_group), end: 0, salt, file });
             }
-            // A crash interrupted the making of the file.
+            // A crash interrupted the creation of the file.
             None if !is_lost && header == [0; HEADER_BYTES] && !names.contains(&hint::name_of(name)) => {
                 disk.remove(name)?;
             }
@@ -78,7 +78,7 @@ pub(super) fn find<D: Disk>(disk: &D) -> Result<Files<D::File>, Refusal> {
     Ok(files)
 }
 
-/// Sorts the segments, and gives those without a header the numbers that are missing.
+/// Sorts the segments, and assigns the missing numbers to those without a header.
 fn number<F>(files: &mut Files<F>) -> Result<(), Refusal> {
     let segments = &mut files.segments;
     segments.sort_by_key(|segment| (segment.first_group.unwrap_or(segment.end), segment.number));
@@ -91,7 +91,7 @@ fn number<F>(files: &mut Files<F>) -> Result<(), Refusal> {
             return Err(Refusal::Damaged(format!("{} has no header", lost.file.name)));
         }
     }
-    // These were made spare, and a crash has brought their hint files back.
+    // These were recycled as spares, and a crash has brought their hint files back.
     files.unknown.extend(oldest.into_iter().map(|segment| segment.file));
     for at in 1..segments.len() {
         if segments[at].first_group.is_none() {
@@ -101,7 +101,7 @@ fn number<F>(files: &mut Files<F>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a file without a header may be the segment that follows, whose first group has this number.
+/// Whether a file without a header could be the next segment, which would start with group `next_group`.
 pub(super) fn may_follow<F: DiskFile>(file: Spare<F>, next_group: u64) -> std::io::Result<bool> {
     let segment = Segment::new(0, Header { number: 0, first_group: next_group, salt: 0 }, file);
     Walk::new(&segment, segment.begin(), None).has_later_heads()

@@ -1,4 +1,4 @@
-//! The bytes of a segment (`docs/format/log.md`). All numbers are little-endian.
+//! The byte format of a segment (`docs/format/log.md`). All numbers are little-endian.
 //!
 //! ```text
 //! segment   0  8  magic "GRAMLOG", version 1
@@ -18,8 +18,8 @@
 //!          10  4  length of the value; ffffffff if the row was removed
 //!          14     key, value
 //! ```
-//! A group is what one call appended: a crash keeps it whole, or nothing of it counts. The checksum of a group tells that
-//! the group is whole; those of its records tell, later, that a single row can still be read.
+//! A group is what one call appended, and is atomic in a crash. The group's checksum shows that it was written completely. The records'
+//! checksums show later whether each row is still intact.
 
 use crate::engine::Change;
 use bytes::Bytes;
@@ -38,8 +38,8 @@ pub(super) struct Header {
     /// 0 if the segment is spare.
     pub(super) number: u64,
     pub(super) first_group: u64,
-    /// Tells the groups of this segment from those that the file had before. Only the salt can: after a crash, a new
-    /// segment may have the number and the first group of one that was lost.
+    /// Distinguishes this segment's groups from those of the file's earlier uses. Only the salt can: after a crash, a new segment may have
+    /// the same number and first group as one that was lost.
     pub(super) salt: u64,
 }
 
@@ -55,7 +55,7 @@ impl Header {
         bytes
     }
 
-    /// Returns `None` if the bytes are no header.
+    /// Returns `None` if the bytes are not a valid header.
     pub(super) fn decode(bytes: &[u8]) -> Option<Header> {
         let header = bytes.get(..HEADER_BYTES)?;
         let is_sound = header[..8] == MAGIC && u64_at(header, 32) == xxh3_64(&header[..32]);
@@ -66,14 +66,14 @@ impl Header {
         })
     }
 
-    /// Like [`Header::decode`], also if one byte of the header was changed.
+    /// Decodes a header in which one byte is damaged.
     pub(super) fn mend(bytes: &[u8]) -> Option<Header> {
         let mut bytes: [u8; HEADER_BYTES] = bytes.get(..HEADER_BYTES)?.try_into().ok()?;
         change_one(&mut bytes, 0..HEADER_BYTES, 1..=u8::MAX, Header::decode)
     }
 }
 
-/// Changes one byte after the other in this range, until `read` takes the bytes. Else leaves them as they are.
+/// Tries each change on each byte in the range, until `read` accepts the bytes. If it never does, they are left unchanged.
 pub(super) fn change_one<T>(
     bytes: &mut [u8],
     range: Range<usize>,
@@ -129,8 +129,8 @@ pub(super) fn write_lost(out: &mut Vec<u8>, key: &[u8]) {
     out[begin + 4..begin + 8].copy_from_slice(&(!low_half(&[])).to_le_bytes());
 }
 
-/// Returns the place of the value in a record that must have this key, if the value is what was written. The record's own
-/// key and lengths may be damaged.
+/// Returns the range of the value in a record with this key, if the value's checksum matches. The record's own key and lengths may be
+/// damaged.
 pub(super) fn value_in(record: &[u8], key: &[u8]) -> Option<Range<usize>> {
     let value = RECORD_BYTES + key.len()..record.len();
     let is_sound = low_half(record.get(value.clone())?) == u32_at(record, 4);
@@ -142,7 +142,7 @@ pub(super) fn begin_group(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0; GROUP_BYTES]);
 }
 
-/// Ends the group that `out` holds.
+/// Finishes the group in `out` by filling in its head.
 pub(super) fn end_group(out: &mut [u8], salt: u64, group: u64) {
     let head = head_of(out.len(), group);
     out[..16].copy_from_slice(&head);
@@ -159,7 +159,7 @@ fn head_of(group_len: usize, group: u64) -> [u8; 16] {
     head
 }
 
-/// The head of a group that looks like one; whether the group is whole is another question.
+/// A plausible group head. The group's checksum has not been verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupHead {
     pub(super) number: u64,
@@ -172,18 +172,18 @@ pub(super) fn group_head(bytes: &[u8]) -> Option<GroupHead> {
     Some(GroupHead { number: u64_at(head, 8), len: GROUP_BYTES + u32_at(head, 0) as usize })
 }
 
-/// Whether a whole group begins here. `bytes` may go on behind it.
+/// Whether `bytes` starts with an intact group.
 pub(super) fn is_whole(bytes: &[u8], head: GroupHead, salt: u64) -> bool {
     bytes.get(..head.len).is_some_and(|group| u64_at(group, 16) == group_sum(group, salt))
 }
 
-/// Whether these bytes are the whole group with this number, but perhaps for the length and the number in its head.
+/// Whether these bytes are the intact group with this number, ignoring the length and number stored in its head.
 pub(super) fn is_whole_as(bytes: &[u8], group: u64, salt: u64) -> bool {
     let seed = xxh3_64_with_seed(&head_of(bytes.len(), group), salt);
     u64_at(bytes, 16) == xxh3_64_with_seed(&bytes[GROUP_BYTES..], seed)
 }
 
-/// Returns the length that the head of the group at `at` says, right or not.
+/// Returns the unverified length in the head of the group at `at`.
 pub(super) fn claimed_len(bytes: &[u8], at: usize) -> usize {
     bytes.get(at..at + GROUP_BYTES).map_or(0, |head| GROUP_BYTES + u32_at(head, 0) as usize)
 }
@@ -192,7 +192,7 @@ fn group_sum(group: &[u8], salt: u64) -> u64 {
     xxh3_64_with_seed(&group[GROUP_BYTES..], xxh3_64_with_seed(&group[..16], salt))
 }
 
-/// A record, as parts of the bytes that it was read from.
+/// A record, as ranges in the buffer that it was read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) key: Range<usize>,
@@ -203,14 +203,13 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Reads the record that begins at `at`. Returns `None` if its length or its key are damaged; the value is not
-    /// looked at.
+    /// Reads the record at `at`. Returns `None` if its lengths or its key are damaged. Does not verify the value.
     pub(super) fn read(bytes: &[u8], at: usize) -> Option<Record> {
         let record = Record::claimed(bytes, at)?;
         (low_half(&bytes[at + 8..record.key.end]) == u32_at(bytes, at)).then_some(record)
     }
 
-    /// Returns the record that begins at `at` if its lengths are right, which nobody has checked.
+    /// Returns the record at `at` according to its unverified lengths.
     pub(super) fn claimed(bytes: &[u8], at: usize) -> Option<Record> {
         let head = bytes.get(at..at + RECORD_BYTES)?;
         let (key_len, value_len) = (usize::from(u16::from_le_bytes([head[8], head[9]])), u32_at(head, 10));
@@ -220,7 +219,7 @@ impl Record {
         (end <= bytes.len()).then(|| Record { key, value, end, value_sum: u32_at(head, 4) })
     }
 
-    /// Whether the value is what was written.
+    /// Whether the value's checksum matches.
     pub(super) fn verifies(&self, bytes: &[u8]) -> bool {
         self.value.as_ref().map_or(0, |value| low_half(&bytes[value.clone()])) == self.value_sum
     }

@@ -1,7 +1,7 @@
 //! Hint files: the keys of a segment without its values, so that a start has less to read (`docs/format/log.md`).
 //!
-//! The cleaner writes the hint file of each segment that has grown. If a key in the segment is damaged later, the hint file
-//! still has it. If the hint file is missing, damaged or of an older segment, the segment itself is read.
+//! The compaction thread writes the hint file of each segment that has grown. If a key in the segment is damaged later, the hint file still
+//! has it. If the hint file is missing, damaged or belongs to an older segment, recovery reads the segment itself.
 
 use super::Shared;
 use super::disk::{Disk, DiskFile};
@@ -29,7 +29,7 @@ pub(super) struct Hinted<'a> {
 /// The hint file of a segment.
 pub(super) struct Hints {
     bytes: Vec<u8>,
-    /// The end of the groups that it has. More may follow in the segment.
+    /// The end of the groups that it covers. More may follow in the segment.
     pub(super) end: End,
 }
 
@@ -37,8 +37,8 @@ pub(super) fn name_of(segment: &str) -> String {
     segment.replace(".log", ".hint")
 }
 
-/// Writes the hint file of a segment up to this end, which must be durable. Goes on from the former hint file, so that damage
-/// which came since then changes nothing. Returns `false` if the store must first tell of a loss.
+/// Writes a segment's hint file up to `end`, which must be durable. It extends the previous hint file, so later damage to the groups in
+/// that one does not matter. Returns `false` if the store must first report a loss.
 pub(super) fn write<D: Disk>(shared: &Shared<D>, segment: &Segment<D::File>, end: End) -> io::Result<bool> {
     let disk = &shared.segments.disk;
     let former = read(disk, segment).filter(|former| former.end.next <= end.next);
@@ -56,7 +56,7 @@ pub(super) fn write<D: Disk>(shared: &Shared<D>, segment: &Segment<D::File>, end
         }
     }
     if let Some(at) = lost {
-        // Removals may be among the lost records, and older states of their rows would show.
+        // The lost records may include removals, so older versions of their rows could reappear.
         if !shared.has_told(segment.salt, at) {
             return Ok(false);
         }
@@ -88,7 +88,7 @@ pub(super) fn read<D: Disk>(disk: &D, segment: &Segment<D::File>) -> Option<Hint
     (salt == segment.salt).then_some(hints)
 }
 
-/// Reads the hint file that belongs to the file with this name and length, with the salt of its segment.
+/// Reads the hint file for the segment file with this name and length. Also returns the salt of the segment that it describes.
 pub(super) fn read_any<D: Disk>(disk: &D, name: &str, segment_len: u64) -> Option<(u64, Hints)> {
     let file = disk.open(&name_of(name)).ok()?;
     let len = usize::try_from(file.len().ok()?).ok()?;
@@ -105,7 +105,7 @@ pub(super) fn read_any<D: Disk>(disk: &D, name: &str, segment_len: u64) -> Optio
 }
 
 impl Hinted<'_> {
-    /// Whether a record with this key and length can lie there. A checksum alone does not prove it.
+    /// Whether a record with this key and length fits at its offset, before `end`. The checksum alone does not prove that.
     fn lies_before(&self, end: End) -> bool {
         let (at, least) = (u64::from(self.at), RECORD_BYTES + self.key.len());
         let len = self.len.map_or(least, |len| len as usize);

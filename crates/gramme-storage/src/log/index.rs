@@ -1,11 +1,11 @@
-//! Where the last value of each key lies: all keys, in order, in memory.
+//! The in-memory index: an ordered map from every key to the location of its latest value.
 
 use super::key::Key;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Where a record lies.
+/// A record's location in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) segment: u32,
@@ -15,7 +15,7 @@ pub(super) struct Place {
 
 type Keys = BTreeMap<Key, Place>;
 
-/// The index, in slots with a lock each. A partition lies in one slot, so two shards hardly ever need the same lock.
+/// The index, split into slots with a lock each. A partition is in one slot, so two shards rarely contend for a lock.
 pub(super) struct Index {
     slots: Vec<Slot>,
 }
@@ -41,7 +41,7 @@ impl Index {
     /// Locks the keys of the slot that has this key.
     pub(super) fn lock(&self, key: &[u8]) -> Locked<'_> {
         let slot = slot_of(key);
-        // Each change is a single call, so the map is whole even if a thread has panicked.
+        // Each change is a single call, so the map is consistent even after a panic.
         Locked { slot, keys: self.slots[slot].0.lock().unwrap_or_else(PoisonError::into_inner) }
     }
 
@@ -53,7 +53,7 @@ impl Index {
         self.slots.iter().flat_map(of_slot).collect()
     }
 
-    /// Returns the keys whose last value lies in this segment. Looks at all keys.
+    /// Returns the keys whose latest value is in this segment. Scans the whole index.
     pub(super) fn lying_in(&self, segment: u32) -> Vec<(Key, Place)> {
         let of_slot = |slot: &Slot| -> Vec<(Key, Place)> {
             let keys = slot.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -69,12 +69,12 @@ impl Index {
 }
 
 impl Locked<'_> {
-    /// Whether this slot has the key.
+    /// Whether the key belongs to this slot.
     pub(super) fn has(&self, key: &[u8]) -> bool {
         slot_of(key) == self.slot
     }
 
-    /// Notes where the last value of a key lies; `None` if the key was removed. Returns the former place.
+    /// Sets the location of a key's latest value, or removes the key for `None`. Returns the previous location.
     pub(super) fn set(&mut self, key: &[u8], place: Option<Place>) -> Option<Place> {
         let key = Key::new(key);
         match place {

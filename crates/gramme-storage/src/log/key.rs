@@ -1,18 +1,17 @@
-//! The keys of the index, in the order of their bytes.
+//! The index's key type, which is ordered bytewise.
 //!
-//! A short key lies in the tree itself. So a search compares whole words, and need not read other memory for each key that
-//! it passes.
+//! Short keys are stored inline in the tree, so a search compares whole words and follows no pointer per key.
 
 use std::cmp::Ordering;
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Key {
-    /// The length, and the bytes with zeros behind them.
+    /// The length, and the bytes padded with zeros.
     Short(u8, [u8; SHORT_BYTES]),
     Long(Box<[u8]>),
 }
 
-/// Such a key takes 40 bytes, together with its length and the kind of key.
+/// With its length and the enum's tag, a short key takes 40 bytes.
 const SHORT_BYTES: usize = 38;
 
 impl Key {
@@ -36,7 +35,7 @@ impl Key {
 impl Ord for Key {
     fn cmp(&self, other: &Key) -> Ordering {
         match (self, other) {
-            // Where one key ends and the other goes on with zeros, the shorter one is the smaller one.
+            // If the padded bytes are equal, the shorter key is smaller.
             (Key::Short(len, bytes), Key::Short(other_len, other)) => {
                 words(bytes).cmp(words(other)).then(len.cmp(other_len))
             }
@@ -51,7 +50,7 @@ impl PartialOrd for Key {
     }
 }
 
-/// The bytes as numbers that compare like them. The last two overlap, which changes nothing.
+/// The bytes as big-endian words, which compare the same way. The last two overlap, which is harmless.
 fn words(bytes: &[u8; SHORT_BYTES]) -> impl Iterator<Item = u64> + '_ {
     [0, 8, 16, 24, SHORT_BYTES - 8].into_iter().map(|at| {
         let word = bytes[at..].first_chunk().expect("eight bytes");

@@ -1,7 +1,7 @@
-//! Tells the store's user that rows are lost whose keys nobody knows, in a row of its own ([`LOSS_ROW`]).
+//! Reports the loss of rows with unknown keys to the store's user, through a special row ([`LOSS_ROW`]).
 //!
-//! Invariant: this row is durable before a hint file is written that has the groups after the damage. Later starts do not read
-//! the damaged groups any more.
+//! Invariant: this row is durable before a hint file covers the groups after the damage, because later starts no longer read the damaged
+//! groups.
 
 use super::Shared;
 use super::disk::Disk;
@@ -16,14 +16,14 @@ use bytes::Bytes;
 use std::io;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The damaged groups that a start has found and that lack rows.
+/// The damaged groups with lost rows that were found at startup.
 #[derive(Default)]
 pub(super) struct Losses {
-    /// The salts of their segments, and where they begin.
+    /// Each group's segment salt and offset.
     groups: Vec<(u64, u64)>,
-    /// Where they begin, for people.
+    /// The same locations, in human-readable form.
     pub(super) places: Vec<String>,
-    /// The value of the row, if the disk had no room for it.
+    /// The loss row's value, if the disk had no space for it.
     pub(super) unsaved: Option<Bytes>,
 }
 
@@ -33,7 +33,7 @@ impl Losses {
         self.places.push(format!("{segment}, byte {at}"));
     }
 
-    /// Writes the row, unless it tells of these losses already.
+    /// Writes the loss row, unless it already reports these losses.
     pub(super) fn tell<D: Disk>(mut self, shared: &Shared<D>, writer: &mut Writer<D>) -> Result<(), Refusal> {
         if self.groups.is_empty() {
             return Ok(());
@@ -55,7 +55,7 @@ impl Losses {
 }
 
 impl<D: Disk> Shared<D> {
-    /// Whether the store has durably told of the rows that this damaged group lacks. If it has not, the writer soon does.
+    /// Whether the loss in this damaged group has been durably reported. If not, queues the report for the writer.
     pub(super) fn has_told(&self, salt: u64, at: u64) -> bool {
         if self.losses.get().is_some_and(|losses| losses.groups.contains(&(salt, at))) {
             return true;

@@ -1,11 +1,11 @@
-//! Records on their way from the oldest segment to the end of the log. The cleaner finds them, and the writer appends
-//! them beside what clients write.
+//! The queue of live records that compaction moves from the oldest segment to the end of the log. The writer appends them along with the
+//! clients' writes.
 
 use super::index::Place;
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// A record that is the last of its key.
+/// A live record: the latest of its key.
 pub(super) struct Move {
     pub(super) key: Box<[u8]>,
     /// `None` if the record is new.
@@ -33,7 +33,7 @@ struct State {
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 impl Moves {
-    /// Adds a record, and waits while too many wait. Returns `false` if the store is closed.
+    /// Queues a record, blocking while the queue is full. Returns `false` if the store is closed.
     pub(super) fn add(&self, record: Move) -> bool {
         let mut state = self.state();
         while state.waiting_bytes >= WAITING_BYTES_MAX && !state.is_closed {
@@ -60,7 +60,7 @@ impl Moves {
         taken
     }
 
-    /// Takes back records that could not be written, of so many that were taken.
+    /// Requeues records that could not be written. `count` is how many had been taken.
     pub(super) fn give_back(&self, records: Vec<Move>, count: usize) {
         let mut state = self.state();
         state.taken -= count;
@@ -70,7 +70,7 @@ impl Moves {
         self.changed.notify_all();
     }
 
-    /// Notes that so many records that were taken are durable at their new places.
+    /// Records that `count` taken records are now durable at their new locations.
     pub(super) fn done(&self, count: usize) {
         if count > 0 {
             self.state().taken -= count;

@@ -1,4 +1,4 @@
-//! Reads rows: the index says where they lie.
+//! Reads rows and pages from the log, at the locations that the index gives.
 
 use super::Shared;
 use super::disk::{Disk, DiskFile};
@@ -10,26 +10,26 @@ use crate::read_pool::Tables;
 use bytes::Bytes;
 use std::ops::Bound;
 
-/// What reading a record gave.
+/// The result of reading a record.
 enum Found {
     Value(Bytes),
-    /// The file has these bytes there: other ones by now, or damaged ones.
+    /// The bytes at that location are not the expected record: it has moved, or is damaged.
     Other(Bytes),
-    /// The bytes are not in memory, and the caller does not want to wait for the device.
+    /// The bytes are not in the page cache, and the caller does not want to wait for the disk.
     Away,
 }
 
-/// How often a reader looks again for a record that has moved.
+/// How many times a reader looks up a record that keeps moving.
 const LOOKS: usize = 8;
 
 impl<D: Disk> Shared<D> {
-    /// Reads a row if that needs no wait for the device; else returns `None`.
+    /// Reads a row from the page cache, or returns `None` if that would wait for the disk.
     pub(super) fn get_cached(&self, key: &[u8]) -> Option<Result<Option<Bytes>, EngineError>> {
         self.look_up(key, true)
     }
 
-    /// Reads a row. A record that was moved or overwritten meanwhile is looked up again. If the index still names the
-    /// place, the record is damaged; if only its key is, its value is still there.
+    /// Reads a row. A record that was moved or overwritten in the meantime is looked up again. If the index still points to the same
+    /// location, the record is damaged; if only its key is, the value is still returned.
     fn look_up(&self, key: &[u8], cached: bool) -> Option<Result<Option<Bytes>, EngineError>> {
         if let Some(told) = self.losses.get().and_then(|losses| losses.unsaved.as_ref())
             && key == LOSS_ROW
@@ -79,7 +79,7 @@ impl<D: Disk> Tables for Shared<D> {
         self.look_up(key, false).unwrap_or(Err(EngineError::Closed))
     }
 
-    /// Takes all places from the index at once, so that a page never shows half a batch.
+    /// Takes all locations from the index under one lock, so that a page never shows half a batch.
     fn scan(&self, scan: &Scan) -> Result<Page, EngineError> {
         let from = match &scan.after {
             Some(after) if *after >= scan.prefix => Bound::Excluded(&after[..]),
@@ -107,7 +107,7 @@ impl<D: Disk> Tables for Shared<D> {
         let last = found.last().map(|(key, _)| key.clone());
         for (key, place) in found {
             if row_bytes(place.len as usize) == key.len() {
-                // The index has all there is to know of a row without a value, such as an entry of a list.
+                // A row with an empty value, such as an entry of a list, needs no read.
                 page.rows.push((key, Bytes::new()));
                 continue;
             }

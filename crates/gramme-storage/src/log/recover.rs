@@ -1,4 +1,4 @@
-//! Opens a log: reads all groups, oldest first, and notes in the index where the last value of each key lies.
+//! Opens a log: replays all groups, oldest first, to rebuild the index.
 
 use super::Shared;
 use super::clean::SPARES;
@@ -33,7 +33,7 @@ impl From<io::Error> for Refusal {
     }
 }
 
-/// Opens the log that lies on this disk, or begins one.
+/// Opens the log on this disk, or creates one.
 pub(super) fn open<D: Disk>(
     disk: D,
     reserve_bytes: u64,
@@ -55,7 +55,7 @@ pub(super) fn open<D: Disk>(
         shared.segments.disk.remove(&spare.name)?;
     }
     for spare in spares {
-        // The disk may still have the segment that the file was, as in `write_again`.
+        // After a failed sync, the disk may still have the file's old segment header; see `rewrite_tail`.
         match write_header(&spare.file, spare.len, SPARE).and_then(|()| spare.file.sync()) {
             Err(e) if lacks_room(&e) => shared.segments.disk.remove(&spare.name)?,
             written => {
@@ -86,12 +86,12 @@ pub(super) fn open<D: Disk>(
         last_group = read(&shared, &segment, next.and_then(|(_, first_group)| first_group), &mut losses)?;
         last = Some(segment);
     }
-    // A new log begins at a random number. So no client can write a value that looks like a later group.
+    // A new log starts at a random group number, so that no client can write a value that looks like a later group.
     let mut next_group = 1 + (shared.segments.disk.salt() >> 1);
     let (mut end, mut write_first) = (None, None);
     if let Some(segment) = last {
         match write_again(&segment, last_group.clone()) {
-            // All can be read, but no group may follow yet.
+            // Everything is readable, but no group may be appended until the rewrite succeeds.
             Err(e) if lacks_room(&e) => write_first = Some(last_group),
             written => written?,
         }
@@ -110,11 +110,11 @@ pub(super) fn open<D: Disk>(
     Ok((shared, writer))
 }
 
-/// Writes the header and the last group of the log again. If their sync has failed, the system shows them and takes them for
-/// written, but the disk may not have them. After the next power cut they would be missing before all later groups.
+/// Rewrites the last segment's header and last group. If their sync failed, they are in the page cache and marked clean, but may not be on
+/// disk. After the next power failure they would leave a gap before all later groups.
 ///
-/// Also overwrites the head of a group that a crash has torn. The next group may have the same bytes in some sectors, since
-/// the cleaner moves the same records again. If that group is torn too, the old one could become whole.
+/// Also overwrites the head of a group that a crash has torn. The next group may have the same bytes in some sectors, since compaction
+/// moves the same records again. If that group were torn too, it could complete the old one.
 pub(super) fn write_again<F: DiskFile>(segment: &Segment<F>, last_group: Range<u64>) -> io::Result<()> {
     let after = segment.len.saturating_sub(last_group.end).min(GROUP_BYTES as u64);
     let mut bytes = vec![0; (last_group.end - last_group.start + after) as usize];
@@ -125,8 +125,8 @@ pub(super) fn write_again<F: DiskFile>(segment: &Segment<F>, last_group: Range<u
     segment.file.sync()
 }
 
-/// Reads all groups of a segment, or only those that its hint file lacks. Returns the place of the last group that it has read.
-/// `until` is the number of the first group of the next segment.
+/// Indexes a segment from its hint file, and from the groups that the hint file does not cover. Returns the byte range of the last group
+/// that it read. `until` is the number of the next segment's first group.
 fn read<D: Disk>(
     shared: &Shared<D>,
     segment: &Segment<D::File>,

@@ -1,44 +1,43 @@
-//! Reads what is left of damaged groups.
+//! Salvages records from damaged groups.
 //!
-//! A record says how long it is, so a reader that loses one record loses all that follow in the group. It must not search for
-//! the next one: clients choose the values, and a value may look like records. So each step from record to record needs proof.
+//! Each record gives its own length, so losing one record loses all that follow in the group. The reader must not search for the next one,
+//! because clients choose the values, and a value may look like records. So each step from record to record needs proof.
 //!
-//! ```text
-//! the lengths and the key have their checksum               the row is there
-//! they have it once one byte is changed, and so has         the row is there
-//! the value
-//! only the value has its checksum where the lengths say     this row is lost
-//! anything else                                             all up to the next whole group is lost
-//! ```
+//! | what verifies | result |
+//! |---|---|
+//! | the checksum of the lengths and the key | the row is recovered |
+//! | that checksum after one byte is corrected, and the value's checksum | the row is recovered |
+//! | only the value's checksum, at the position that the lengths give | this row is lost |
+//! | nothing | everything up to the next intact group is lost |
 
 use super::format::{
     GROUP_BYTES, RECORD_BYTES, Record, change_one, claimed_len, group_head, head_sum, is_whole_as,
 };
 use std::iter::successors;
 
-/// Damaged groups, one after the other.
+/// A series of consecutive damaged groups.
 pub(super) struct Damaged {
     pub(super) salt: u64,
-    /// The number of the first one, and of the group behind the last one.
+    /// The numbers of the first group, and of the group after the last.
     pub(super) first: u64,
     pub(super) next: u64,
-    /// Whether the bytes end with the last group. Else older bytes follow, from when the file was another segment.
+    /// Whether the bytes end with the last group. Otherwise stale bytes follow, from the file's earlier use as another segment.
     pub(super) has_end: bool,
 }
 
-/// What is left of damaged groups.
+/// What could be salvaged from damaged groups.
 #[derive(Default)]
 pub(super) struct Saved {
     /// Where each record begins, and its parts.
     pub(super) records: Vec<(usize, Record)>,
     /// Whether records are missing.
     pub(super) lacks_some: bool,
-    /// Where the last record ends that was found.
+    /// The end of the last record that was found.
     pub(super) end: usize,
 }
 
 impl Damaged {
-    /// Reads the groups. Sets keys and lengths right in `bytes` where it can.
+    /// Reads the groups, correcting keys and lengths in `bytes` where possible.
     pub(super) fn save(&self, bytes: &mut [u8]) -> Saved {
         let mut saved = Saved::default();
         let (mut group, mut number) = (0, self.first);
@@ -68,8 +67,8 @@ impl Damaged {
         }
     }
 
-    /// Returns where the last group of a segment ends, which begins at `group`: where its head says, unless one byte of this
-    /// length was changed, and all else is right.
+    /// Returns the end of a segment's last group, which starts at `group`. This is the length in its head, unless correcting one byte of
+    /// that length makes the checksum match.
     fn end_of(&self, bytes: &[u8], group: usize) -> usize {
         let claimed = claimed_len(bytes, group);
         let is_near = |len: usize| is_one_byte((len as u32).to_le_bytes(), (claimed as u32).to_le_bytes());
@@ -81,8 +80,7 @@ impl Damaged {
     }
 }
 
-/// Returns the end of the record that begins at `at`, and the record, unless its key is lost. Returns `None` if nobody can tell
-/// where the record ends.
+/// Returns the end of the record at `at`, and the record unless its key is lost. Returns `None` if the end cannot be determined.
 fn next_record(bytes: &mut [u8], at: usize) -> Option<(usize, Option<Record>)> {
     if let Some(record) = Record::read(bytes, at).or_else(|| mend(bytes, at)) {
         return Some((record.end, Some(record)));
@@ -91,7 +89,7 @@ fn next_record(bytes: &mut [u8], at: usize) -> Option<(usize, Option<Record>)> {
     claimed.verifies(bytes).then_some((claimed.end, None))
 }
 
-/// Finds the byte that was changed in the lengths, the key or their checksum, and sets it right.
+/// Finds and corrects a single damaged byte in the lengths, the key or their checksum.
 fn mend(bytes: &mut [u8], at: usize) -> Option<Record> {
     let head = bytes.get(at..at + RECORD_BYTES)?;
     let (sum, key_len) = ([head[0], head[1], head[2], head[3]], [head[8], head[9]]);
@@ -123,7 +121,7 @@ fn is_one_byte<const N: usize>(one: [u8; N], other: [u8; N]) -> bool {
     one.iter().zip(other).filter(|(one, other)| *one != other).count() == 1
 }
 
-/// Longer keys are not mended.
+/// Longer keys are not repaired.
 const KEY_BYTES_MAX: u16 = 2048;
-/// In longer keys only flipped bits are mended. All other changes would take too long to try.
+/// In longer keys only single flipped bits are repaired, because trying all changes would take too long.
 const SHORT_KEY_BYTES: u16 = 256;

@@ -1,10 +1,10 @@
-//! Reads and writes beside sectors that the disk cannot read any more.
+//! Reads and writes that work around unreadable sectors.
 
 use super::disk::DiskFile;
 use rustix::io::Errno;
 use std::io;
 
-/// Reads these bytes. Blocks that the disk cannot read become zeros: their checksums then say which rows are damaged.
+/// Reads these bytes. Unreadable blocks become zeros, and checksums then reveal which rows are damaged.
 pub(super) fn read_around<F: DiskFile>(file: &F, bytes: &mut [u8], at: u64) -> io::Result<()> {
     match file.read_at(bytes, at) {
         Err(e) if is_unreadable(&e) => {}
@@ -24,8 +24,8 @@ pub(super) fn read_around<F: DiskFile>(file: &F, bytes: &mut [u8], at: u64) -> i
     Ok(())
 }
 
-/// Writes these bytes with the rest of their blocks, in a file of this length. For a part of a block, the system would
-/// first read the block, and fail where the disk cannot. Once a block is written as a whole, it can be read again.
+/// Writes these bytes as whole blocks, in a file of this length. For a partial block the system would first read it, and fail if it is
+/// unreadable. Overwriting a whole block makes it readable again.
 pub(super) fn write_around<F: DiskFile>(file: &F, bytes: &[u8], at: u64, file_len: u64) -> io::Result<()> {
     let begin = at / F::BLOCK_BYTES * F::BLOCK_BYTES;
     let end = (at + bytes.len() as u64).next_multiple_of(F::BLOCK_BYTES).min(file_len);
@@ -35,7 +35,7 @@ pub(super) fn write_around<F: DiskFile>(file: &F, bytes: &[u8], at: u64, file_le
     file.write_at(&blocks, begin)
 }
 
-/// Whether the disk, or the file system, says that these bytes are lost.
+/// Whether the error means that the disk or the file system has lost these bytes.
 pub(super) fn is_unreadable(e: &io::Error) -> bool {
     let lost = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ, Errno::UCLEAN];
     Errno::from_io_error(e).is_some_and(|errno| lost.contains(&errno))

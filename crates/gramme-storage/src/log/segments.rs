@@ -1,4 +1,4 @@
-//! The files of a log: the segments that hold groups, oldest first, and the spare ones that will.
+//! The files of a log: its segments, oldest first, and the spare files that will become segments.
 
 use super::disk::{Disk, DiskFile};
 use super::format::{HEADER_BYTES, Header};
@@ -14,19 +14,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 /// A segment: a file of fixed length.
 pub(super) struct Segment<F> {
     pub(super) number: u32,
-    /// The header says the same.
+    /// The number of the first group, as in the header.
     pub(super) first_group: u64,
     pub(super) salt: u64,
     pub(super) name: String,
     pub(super) file: F,
     pub(super) len: u64,
-    /// Bytes of records that are the last of their keys.
+    /// Bytes of live records: those that are the latest of their keys.
     pub(super) live: AtomicU64,
     /// Bytes that are written.
     pub(super) used: AtomicU64,
     /// The end of the groups that are durable.
     synced: Mutex<End>,
-    /// The number of the group behind those that the hint file has.
+    /// The number of the first group that the hint file does not cover.
     pub(super) hinted: AtomicU64,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct End {
 }
 
 impl<F> Segment<F> {
-    /// Returns the segment with this header that a file has become.
+    /// Turns a spare file into a segment with this header.
     pub(super) fn new(number: u32, header: Header, file: Spare<F>) -> Segment<F> {
         let begin = End { at: FIRST_GROUP_AT, next: header.first_group };
         Segment {
@@ -87,20 +87,19 @@ pub(super) struct Segments<D: Disk> {
     segments: RwLock<BTreeMap<u32, Arc<Segment<D::File>>>>,
     spares: Mutex<Vec<Spare<D::File>>>,
     next_name: AtomicU64,
-    /// Whether the last new file found no room, whatever the disk says of its free space: there may be a quota.
+    /// Whether creating the last file failed. A quota can cause that even when the disk reports free space.
     pub(super) found_no_room: AtomicBool,
     pub(super) sizes: Sizes,
 }
 
-/// How long segments are, and how much the log may hold that no longer counts.
+/// The size limits of segments, and how much dead data the log tolerates.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
-    /// The least length of a segment. A log begins with small files, so that a small store takes little room and starts at
-    /// once.
+    /// The minimum segment length. A log starts with small files, so that a small store takes little space and starts quickly.
     pub(super) min: u64,
-    /// The greatest length of a segment.
+    /// The maximum segment length.
     pub(super) max: u64,
-    /// The log is not cleaned while at most this many of its bytes no longer count.
+    /// The log is not compacted while it has at most this many dead bytes.
     pub(super) dead_min: u64,
 }
 
@@ -110,8 +109,8 @@ impl Default for Sizes {
     }
 }
 
-/// A segment has this part of what the log holds between two cleanings, within its bounds. So even the log of a tiny store, most
-/// of which no longer counts, has few files.
+/// Segments are sized, within their limits, so that the log has about this many between compactions. So even a tiny store, whose log is
+/// mostly dead data, has few files.
 const SEGMENTS_WANTED: u64 = 8;
 
 impl<D: Disk> Segments<D> {
@@ -134,7 +133,7 @@ impl<D: Disk> Segments<D> {
         self.segments.read().unwrap_or_else(PoisonError::into_inner).values().next().cloned()
     }
 
-    /// Returns the number of the segment that grows.
+    /// Returns the number of the active segment.
     #[cfg(any(test, feature = "brittle"))]
     pub(super) fn newest(&self) -> Option<u32> {
         self.segments.read().unwrap_or_else(PoisonError::into_inner).keys().next_back().copied()
@@ -157,7 +156,7 @@ impl<D: Disk> Segments<D> {
         self.segments.write().unwrap_or_else(PoisonError::into_inner).insert(segment.number, segment);
     }
 
-    /// Notes that a record is no longer the last of its key.
+    /// Marks a record as dead: it is no longer the latest of its key.
     pub(super) fn forget(&self, place: Place) {
         let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(segment) = segments.get(&place.segment) {
@@ -165,7 +164,7 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Returns the bytes of all records that are the last of their keys, and all other bytes that are written.
+    /// Returns the log's live bytes and dead bytes.
     pub(super) fn bytes(&self) -> (u64, u64) {
         let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
         segments.values().fold((0, 0), |(live, dead), segment| {
@@ -179,7 +178,7 @@ impl<D: Disk> Segments<D> {
         self.len_in(live + dead.min(self.sizes.dead_min))
     }
 
-    /// How long a segment is in a log of so many bytes.
+    /// Returns the segment length for a log of this many bytes.
     pub(super) fn len_in(&self, bytes: u64) -> u64 {
         (bytes / SEGMENTS_WANTED).next_power_of_two().clamp(self.sizes.min, self.sizes.max)
     }
@@ -206,7 +205,7 @@ impl<D: Disk> Segments<D> {
     /// Removes all spare files. Returns whether there were any.
     pub(super) fn drop_spares(&self) -> bool {
         let spares = std::mem::take(&mut *self.spares());
-        // One that stays is spare again after the next start.
+        // A file that cannot be removed becomes a spare again at the next start.
         spares.iter().for_each(|spare| _ = self.disk.remove(&spare.name));
         !spares.is_empty()
     }
@@ -214,7 +213,7 @@ impl<D: Disk> Segments<D> {
     /// Takes a spare file of at least this length, or makes one.
     pub(super) fn take_spare(&self, len: u64) -> io::Result<Spare<D::File>> {
         let mut spares = self.spares();
-        // The longest one: short ones are left from when the store was small.
+        // Prefer the longest: short ones date from when the store was small.
         let longest = (0..spares.len()).max_by_key(|at| spares[*at].len).filter(|at| spares[*at].len >= len);
         match longest {
             Some(at) => Ok(spares.swap_remove(at)),
@@ -225,13 +224,13 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Ends a segment whose records all lie elsewhere, too. Its file becomes spare, or goes if there are `spares_max`
-    /// already.
+    /// Retires a segment whose live records have all been copied. Its file becomes a spare, or is removed if there are already
+    /// `spares_max`.
     ///
-    /// The next segment may hold removals of rows that this one had. They may go only once no crash can bring this segment
-    /// back, so this waits for the disk.
+    /// The next segment may hold removals of this one's rows. They may be dropped only once no crash can bring this segment back, so this
+    /// function syncs.
     pub(super) fn retire(&self, segment: &Arc<Segment<D::File>>, spares_max: usize) -> io::Result<()> {
-        // The hint file may not have been written. One that stays is of no use and does no harm.
+        // The hint file may not exist, and one that stays behind is harmless.
         let _ = self.disk.remove(&hint::name_of(&segment.name));
         let marked = write_header(&segment.file, segment.len, SPARE).and_then(|()| segment.file.sync());
         let must_go = marked.as_ref().is_err_and(lacks_room);
