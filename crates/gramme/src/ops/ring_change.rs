@@ -1,5 +1,4 @@
-//! Describes a change of the ring for people, from what the nodes report (`/v1/cluster/layout`,
-//! `/v1/cluster/transfers`).
+//! Describes a ring change in words, based on what the nodes report (`/v1/cluster/layout`, `/v1/cluster/transfers`).
 
 use crate::cluster::numbered;
 use crate::ops::status::word;
@@ -7,18 +6,17 @@ use crate::support::output::counted;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// Describes the change that is under way, from the layout of one node and the transfers of all; none if the ring does
-/// not change.
+/// Describes the change in progress, given one node's layout and all nodes' transfers. Returns `None` if the ring is not changing.
 pub(crate) fn course(layout: &Json, transfers: &[Json]) -> Option<String> {
     Some(course_parts(layout, transfers)?.join(", "))
 }
 
-/// Like [`course`], but in parts: the layouts, the partitions that have arrived if any must move, and the rest.
+/// Like [`describe_change`], but in parts: the layouts, the partitions transferred so far (if any must move), and the rest.
 pub(crate) fn course_parts(layout: &Json, transfers: &[Json]) -> Option<Vec<String>> {
     if layout["changing"] != true {
         return None;
     }
-    // If the node has heard of a new layout but has not begun to move to it, shows that new layout.
+    // If the node knows of a new layout but has not started moving to it, show that layout.
     let to = if layout["target"] == layout["reads"] { &layout["head"] } else { &layout["target"] };
     let mut parts = vec![if layout["reads"] == *to {
         format!("reads go by layout {} here", numbered(to))
@@ -49,8 +47,8 @@ pub(crate) fn course_parts(layout: &Json, transfers: &[Json]) -> Option<Vec<Stri
     Some(parts)
 }
 
-/// Returns the nodes from which others have yet to fetch data, and which do not answer: the change waits for them, and
-/// not for the nodes that fetch.
+/// Returns the nodes that do not respond although others still have to fetch data from them. The change is really waiting for these, not
+/// for the fetching nodes.
 fn silent_sources(transfers: &[Json]) -> Vec<String> {
     let answers: BTreeSet<&str> = transfers
         .iter()
@@ -62,7 +60,7 @@ fn silent_sources(transfers: &[Json]) -> Vec<String> {
     silent.into_iter().collect()
 }
 
-/// Returns what an operator may want to do about the ring.
+/// Returns suggestions for what the operator may want to do about the ring.
 pub(crate) fn remarks(layout: &Json) -> Vec<String> {
     let list = |name: &str| layout[name].as_array().map_or(&[][..], Vec::as_slice);
     let staged: BTreeSet<&str> = list("staged").iter().filter_map(|one| one["node"].as_str()).collect();
@@ -84,7 +82,7 @@ pub(crate) fn remarks(layout: &Json) -> Vec<String> {
     remarks
 }
 
-/// Says that the node whose layout this is is no member, if so.
+/// Returns a message if the node that reported this layout is not a member.
 pub(crate) fn standing(layout: &Json) -> Option<String> {
     let name = word(&layout["name"]);
     if layout["is_gone"] == true {
@@ -93,20 +91,20 @@ pub(crate) fn standing(layout: &Json) -> Option<String> {
     (layout["is_member"] == false).then(|| format!("{name} was asked, and is no member: it serves nobody"))
 }
 
-/// Returns how many partitions have arrived at their new homes, and how many must move in all, over all nodes.
+/// Returns how many partitions have arrived at their new homes, and how many must move in total, over all nodes.
 pub(crate) fn partitions(transfers: &[Json]) -> (u64, u64) {
     let there: u64 = transfers.iter().map(arrived).sum();
     (there, there + transfers.iter().map(coming).sum::<u64>())
 }
 
-/// Returns how many partitions a node had to receive and has received.
+/// Returns how many of its incoming partitions a node has received.
 pub(crate) fn arrived(transfers: &Json) -> u64 {
     transfers["arrived"].as_u64().unwrap_or(0)
 }
 
 /// Returns how many partitions a node still has to receive.
 pub(crate) fn coming(transfers: &Json) -> u64 {
-    // The overview has the number of these partitions, and the answer of a single node has a list of them.
+    // The overview has a count of these partitions, while a single node's response lists them.
     let counted = transfers["coming"].as_u64();
     counted.unwrap_or_else(|| transfers["incoming"].as_array().map_or(0, |incoming| incoming.len() as u64))
 }

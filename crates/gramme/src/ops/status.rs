@@ -1,5 +1,5 @@
-//! `gramme status`: shows on one screen how the cluster is. The asked node asks all members and judges the answers
-//! (`/v1/cluster/overview`). This command only lays them out.
+//! `gramme status`: shows the cluster's health on one screen. The queried node polls all members and evaluates their replies
+//! (`/v1/cluster/overview`). This command only formats the result.
 
 pub(crate) mod load;
 
@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
     after_help = "Examples:\n  gramme status\n  gramme status --load\n  gramme status --node http://127.0.0.1:7410 --json"
 )]
 pub(crate) struct Status {
-    /// Show where the requests of clients go: the busiest partitions, and each node's share
+    /// Show where client requests go: the busiest partitions, and each node's share
     #[arg(long)]
     load: bool,
-    /// Print each node's answer as JSON
+    /// Print each node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -57,7 +57,7 @@ impl Status {
     }
 }
 
-/// The ring as the asked node knows it, and, if the ring is changing, the transfers of all nodes.
+/// The ring as the queried node sees it and, during a change, the transfers of all nodes.
 enum Ring {
     Told { layout: Json, transfers: Vec<Json> },
     Silent(Error),
@@ -97,7 +97,7 @@ impl Ring {
     }
 }
 
-/// Asks the nodes that said that they are no members how they see the ring.
+/// Fetches the layouts of the nodes that reported that they are not members.
 pub(crate) async fn outside(client: &Client) -> Vec<Json> {
     let asked = client.outside().into_iter().map(|node| async move { client.layout_of(&node).await.ok() });
     let mut told = Vec::new();
@@ -149,7 +149,7 @@ fn screen(overview: &Json, ring: &[String]) -> String {
             memory_percent(&node["says"]).map_or_else(|| "-".to_string(), |percent| format!("{percent}%")),
             own("node", "hints", |hints| hints.to_string()),
             own("node", "in_flight", |calls| calls.to_string()),
-            // Shows no figure for a node that is down, because it would be an old one.
+            // Hide the latency of a node that is down, because it would be stale.
             node["described"]["p99_us"]
                 .as_u64()
                 .filter(|us| *us > 0 && node["state"] != "down")
@@ -181,12 +181,12 @@ fn screen(overview: &Json, ring: &[String]) -> String {
         text.push_str(&format!("\nwarning  {}: {}", problem.subject, problem.sentence));
     }
     text.push_str(
-        "\n* answered. P99: 99 % of the last few thousand questions that it sent to a node were answered within this time",
+        "\n* the queried node. P99: the 99th percentile latency of its last few thousand requests to each node",
     );
     text
 }
 
-/// Returns how much of its memory limit a node uses. Nodes of earlier releases do not say.
+/// Returns the percentage of its memory limit that a node uses. Nodes of earlier releases do not report it.
 pub(crate) fn memory_percent(status: &Json) -> Option<u64> {
     let memory = &status["memory"];
     memory["used_bytes"].as_u64()?.saturating_mul(100).checked_div(memory["limit_bytes"].as_u64()?)
@@ -217,7 +217,7 @@ pub(crate) fn node_problems(overview: &Json) -> Vec<NodeProblem<'_>> {
     found
 }
 
-/// Returns the buckets with keys that have several values, each with the number of these keys.
+/// Returns the number of keys with several values, for each bucket that has any.
 pub(crate) fn conflicts(nodes: &[Json]) -> BTreeMap<String, u64> {
     let mut found = BTreeMap::new();
     for told in nodes.iter().flat_map(|node| node["says"]["conflicts"]["buckets"].as_array()).flatten() {
@@ -226,7 +226,7 @@ pub(crate) fn conflicts(nodes: &[Json]) -> BTreeMap<String, u64> {
     found
 }
 
-/// Says how many values reads have found that no write had replaced, if there were any reads (the paper, 6.3).
+/// Describes how many siblings reads have found (section 6.3 of the paper), if there were any reads.
 pub(crate) fn versions(nodes: &[Json]) -> Option<String> {
     let found = |at: usize| -> u64 {
         nodes.iter().filter_map(|node| node["says"]["conflicts"]["versions"][at].as_u64()).sum()
@@ -244,7 +244,7 @@ pub(crate) fn versions(nodes: &[Json]) -> Option<String> {
     })
 }
 
-/// Says for how long a crash could lose a buffered write, if the nodes have taken any.
+/// Describes the window in which a crash could lose a buffered write, if there were any such writes.
 fn buffered(nodes: &[Json]) -> Option<String> {
     let mut all = Histogram::default();
     let known = nodes.iter().filter_map(|node| Histogram::read(&node["says"]["latency"]["buffered"]));
@@ -294,7 +294,7 @@ mod tests {
             n0*   z0    green up  33.3%  1.5 MiB  -       0      2          -       0.8 ms  1 min\n\
             n1    z1    green up  33.3%  1.5 MiB  42%     0      2          1.5 ms  0.8 ms  1 min\n\
             n2    z2    green up  33.3%  1.5 MiB  42%     0      2          3.0 ms  0.8 ms  1 min\n\
-            * answered. P99: 99 % of the last few thousand questions that it sent to a node were answered within this time";
+            * the queried node. P99: the 99th percentile latency of its last few thousand requests to each node";
         assert_eq!(screen(&overview, &[]), expected);
 
         overview["change"] =

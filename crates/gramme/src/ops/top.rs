@@ -1,11 +1,11 @@
-//! `gramme top`: shows the cluster at work, on a screen that is drawn again every second. It shows what the dashboard
-//! shows. Without a terminal it prints one line of JSON for each answer.
+//! `gramme top`: a live view of the cluster, redrawn every second, with the same data as the dashboard. Without a terminal it prints one
+//! line of JSON per poll.
 //!
-//! Each look asks one node for `/v1/cluster/overview`, and every few seconds also each node for `/v1/cluster/load`.
-//! This module decides which node it asks, and when. [`view`], [`going`] and [`mod@screen`] decide what the answers mean.
+//! Each poll requests `/v1/cluster/overview` from one node, and every few seconds also `/v1/cluster/load` from every node. This module
+//! decides which node to query, and when. [`view`], [`going`] and [`mod@screen`] interpret the responses.
 //!
-//! Invariant: the command does not end when a node stops answering. It asks another node, and if none answers, it
-//! keeps showing the last answer and its age.
+//! Invariant: the command does not exit when a node stops responding. It tries another node, and if none responds, it keeps showing the
+//! last response and its age.
 
 mod busy;
 mod going;
@@ -37,16 +37,16 @@ use view::View;
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme top\n  gramme top --every 5\n  gramme top --json --count 2 | tail -1      rates and percentiles of one second\n\nCtrl-C ends it. A node that was silent when it began is marked with >."
+    after_help = "Examples:\n  gramme top\n  gramme top --every 5\n  gramme top --json --count 2 | tail -1      rates and percentiles of one second\n\nPress Ctrl-C to exit. A node that was already silent at the start is marked with >."
 )]
 pub(crate) struct Top {
-    /// Seconds between an answer and the next request
+    /// Seconds to wait between a response and the next request
     #[arg(long, value_name = "SECS", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=60))]
     every: u64,
-    /// End after this many looks; on a terminal the last screen stays
+    /// Exit after this many updates; on a terminal the last screen stays visible
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Print one line of JSON for each look, as it does without a terminal
+    /// Print one line of JSON per update, which is the default without a terminal
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -56,7 +56,7 @@ pub(crate) struct Top {
 impl Top {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.nodes.clone().with_client(|client| async move {
-            // If no node answers at first, the command ends with a sentence, not with a screen.
+            // If the first request fails, exit with an error message rather than show an empty screen.
             let first = ask(&client, true).await.map_err(Failure::from)?;
             let mut watch = Watch::begin(self.json)?;
             watch.take(Ok(first));
@@ -75,7 +75,7 @@ impl Top {
     }
 }
 
-/// An overview, and the load of the nodes if it was asked for.
+/// An overview, and the nodes' load if it was requested.
 type Answer = (Json, Option<Load>);
 
 async fn ask(client: &Client, with_load: bool) -> Result<Answer, Error> {
@@ -88,26 +88,25 @@ async fn ask(client: &Client, with_load: bool) -> Result<Answer, Error> {
     Ok((overview?, load))
 }
 
-/// The state of the command between two looks.
+/// The command's state between polls.
 struct Watch {
     begun: Instant,
-    /// None if the command prints lines of JSON.
+    /// `None` if the command prints lines of JSON.
     terminal: Option<Terminal>,
     signals: Signals,
     view: Option<View>,
     load: Option<Load>,
-    /// When this command last asked for the load, counted from `begun`.
+    /// When the load was last fetched, relative to `started`.
     load_at: Duration,
-    /// When the last answer arrived, in milliseconds since 1970 by this machine's clock.
+    /// When the last response arrived, in Unix milliseconds by this machine's clock.
     answered_ms: u64,
-    /// Why the last request got no answer.
+    /// Why the last request failed.
     silent: Option<String>,
 }
 
 impl Watch {
     fn begin(json: bool) -> Result<Watch, Failure> {
-        // The handlers of signals must be ready first, or an early signal could leave the terminal on its second
-        // screen.
+        // Install the signal handlers first, or an early signal could leave the terminal on the alternate screen.
         let signals =
             Signals::new().map_err(|e| Failure::failed(format!("signals cannot be received: {e}")))?;
         let terminal = if json || !Terminal::is_there() { None } else { Some(Terminal::enter()?) };
@@ -173,8 +172,7 @@ impl Watch {
         screen(&shown, size)
     }
 
-    /// Waits for `what`. Meanwhile it updates the ages on the screen, and follows changes of the terminal's size.
-    /// Returns `None` if the user wants to end the command.
+    /// Awaits `future`, while refreshing the ages on the screen and following terminal resizes. Returns `None` if the user quits.
     async fn during<T>(&mut self, what: impl Future<Output = T>) -> Result<Option<T>, Failure> {
         let mut what = pin!(what);
         loop {
@@ -191,8 +189,7 @@ impl Watch {
         }
     }
 
-    /// Handles Ctrl-Z: leaves the terminal's second screen, stops the process, and draws again when the process is
-    /// resumed.
+    /// Handles Ctrl-Z: leaves the alternate screen, stops the process, and redraws when it is resumed.
     fn suspend(&mut self) -> Result<(), Failure> {
         if let Some(terminal) = &mut self.terminal {
             terminal.leave()?;
@@ -204,7 +201,7 @@ impl Watch {
         self.draw()
     }
 
-    /// Leaves the last screen on the terminal. Fails if no node answered the last question.
+    /// Leaves the last screen visible on the terminal. Fails if the last poll failed.
     fn end(mut self) -> Result<(), Failure> {
         if let Some(mut terminal) = self.terminal.take() {
             terminal.leave()?;
@@ -217,7 +214,7 @@ impl Watch {
     }
 }
 
-/// The effect of a signal.
+/// What to do on a signal.
 enum Order {
     End,
     Draw,
@@ -254,8 +251,7 @@ impl Signals {
     }
 }
 
-/// The time between two redraws while nothing happens.
+/// The redraw interval while nothing else happens.
 const AGES_EVERY: Duration = Duration::from_secs(1);
-/// Nodes report their load over the last minute or two, with one line for each partition, so it is asked for less
-/// often.
+/// The load is fetched less often, because it covers the last minute or two, and has an entry for each partition.
 const LOAD_EVERY: Duration = Duration::from_secs(5);

@@ -1,5 +1,5 @@
-//! `gramme status --load`: shows where the requests of clients go. Each node reports the requests of its own clients
-//! for each partition. Only one node counts each request, so the reports can be added up.
+//! `gramme status --load`: shows where client requests go. Each node reports its own clients' requests per partition. Every request is
+//! counted by exactly one node, so the reports can be summed.
 
 use super::word;
 use crate::support::failure::Failure;
@@ -25,7 +25,7 @@ impl Rate {
     }
 }
 
-/// How much of the data and of the load one node has.
+/// One node's share of the data and of the load.
 pub(crate) struct Share {
     pub(crate) name: String,
     owns: f64,
@@ -35,12 +35,12 @@ pub(crate) struct Share {
     pub(crate) carries: f64,
 }
 
-/// The requests of the cluster's clients in the last minute or two.
+/// The cluster's client requests in the last minute or two.
 pub(crate) struct Load {
     rates: BTreeMap<u64, Rate>,
     /// Large collections that change often, the busiest first.
     busy: Vec<Json>,
-    /// The addresses of the nodes that did not answer, with the reason.
+    /// The addresses of the nodes that did not respond, each with the reason.
     silent: Vec<(String, String)>,
 }
 
@@ -67,8 +67,7 @@ impl Load {
     }
 
     fn add(&mut self, told: &Json) {
-        // For a node that has just started, the time would be too short for a rate, so it counts as at least one
-        // second.
+        // Use at least one second: the window of a node that has just started is too short for a rate.
         let seconds = (told["window_ms"].as_f64().unwrap_or(0.0) / 1000.0).max(1.0);
         for partition in told["partitions"].as_array().into_iter().flatten() {
             let Some(number) = partition["partition"].as_u64() else { continue };
@@ -78,7 +77,7 @@ impl Load {
             rate.homes = partition["homes"].as_array().into_iter().flatten().map(word).collect();
         }
         for one in told["busy"].as_array().into_iter().flatten() {
-            // If nodes disagree on who is up, two may tell of the same key.
+            // If nodes disagree about who is up, two of them may report the same key.
             let is_same =
                 |other: &Json| ["bucket", "key", "key_base64"].iter().all(|name| one[name] == other[name]);
             if !self.busy.iter().any(is_same) {
@@ -92,7 +91,7 @@ impl Load {
         sum(self.rates.values().map(Rate::all))
     }
 
-    /// Returns the share of each member of an overview, in their order.
+    /// Returns the share of each member of an overview, in the same order.
     pub(crate) fn shares(&self, members: &[Json]) -> Vec<Share> {
         let carried: f64 = self.rates.values().map(|rate| rate.all() * rate.homes.len() as f64).sum();
         let part = |of: f64, all: f64| if all > 0.0 { of / all } else { 0.0 };
@@ -111,7 +110,7 @@ impl Load {
         members.iter().map(share).collect()
     }
 
-    /// Returns the large collections that change often, the busiest first, as nodes tell of them.
+    /// Returns the large collections that change often, busiest first, as the nodes report them.
     pub(crate) fn busy(&self) -> &[Json] {
         &self.busy
     }
@@ -197,12 +196,12 @@ impl Load {
     }
 }
 
-/// Adds up figures. The sum of std is -0 for no figures, which would be shown with a minus.
+/// Unlike `Iterator::sum`, returns 0 rather than -0 for no values, which would print with a minus sign.
 fn sum(figures: impl Iterator<Item = f64>) -> f64 {
     figures.fold(0.0, |sum, figure| sum + figure)
 }
 
-/// The number of partitions in the list.
+/// How many of the hottest partitions are listed.
 const HOTTEST: usize = 10;
 
 #[cfg(test)]

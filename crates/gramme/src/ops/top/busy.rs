@@ -1,11 +1,11 @@
-//! Names the keys that are large and change often.
+//! Describes the large collections that change often.
 
 use crate::data::keys::named_in;
 use crate::ops::status::load::Load;
 use gramme_server::figures::{bytes, counted};
 use serde_json::Value as Json;
 
-/// Returns a sentence for each of the busiest, with a name before the first.
+/// Returns a line for each of the busiest collections. Only the first has a label.
 pub(super) fn sentences(load: &Load) -> Vec<(&'static str, String)> {
     let names = std::iter::once("busy").chain(std::iter::repeat(""));
     names.zip(load.busy().iter().take(SHOWN_MAX).map(sentence)).collect()
@@ -31,7 +31,7 @@ fn sentence(one: &Json) -> String {
 }
 
 const SHOWN_MAX: usize = 3;
-/// A key may have a thousand characters.
+/// Longer names are truncated, since a key can have a thousand characters.
 const NAME_MAX: usize = 60;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Describes what the cluster does besides requests, as far as nodes answered: the same figures as on the dashboard,
-//! and where the load is.
+//! Summarizes the background activity of the nodes that responded, with the same metrics as the dashboard, and how the load is distributed.
 
 use super::view::View;
 use crate::ops::status::load::Load;
@@ -8,7 +7,7 @@ use gramme_server::figures::{counted, grouped, span};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
-/// The sums and extremes of the nodes' figures.
+/// The sums and maxima of the nodes' metrics.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Going {
     pub(super) hints: u64,
@@ -16,11 +15,11 @@ pub(super) struct Going {
     /// The nodes that are being refilled, each with the number of partitions.
     pub(super) refilled: Vec<(String, u64)>,
     pub(super) audit_oldest_ms: Option<u64>,
-    /// If no audit has found two copies the same yet: within what time the first should.
+    /// The time within which the first audit is due, if none has verified a pair of replicas yet.
     pub(super) audits_begin_ms: Option<u64>,
     pub(super) audits_missing: u64,
     pub(super) audits_different: u64,
-    /// How many writes homes lacked when they last compared, summed over all comparisons.
+    /// How many writes the homes were missing when they last compared, summed over all comparisons.
     pub(super) unseen: u64,
     pub(super) tombstones: u64,
     /// The nodes that must see the tombstones before these can be removed.
@@ -38,7 +37,7 @@ impl Going {
             let partitions = node["says"]["refilling"].as_array()?.len() as u64;
             (partitions > 0).then(|| (word(&node["name"]), partitions))
         });
-        // What a node lacks that is being filled for a new layout is on its way, and no sign of trouble.
+        // Skip nodes that are being filled for a new layout: what they lack is on its way, and not a sign of trouble.
         let whole = says.iter().filter(|says| says["node"]["filling"].as_u64().unwrap_or(0) == 0);
         let lags = whole.flat_map(|says| says["behind"].as_array().into_iter().flatten());
         let waits =
@@ -47,7 +46,7 @@ impl Going {
             hints: sum("node", "hints"),
             hint_oldest_ms: figures("node", "hint_oldest_ms").into_iter().max().unwrap_or(0),
             refilled: refilled.collect(),
-            // Nodes of release 5feb7bb tell only `oldest_ms`, which counts from their start if there was no audit.
+            // Nodes of release 5feb7bb report only `oldest_ms`, which counts from their start if there has been no audit.
             audit_oldest_ms: match says.iter().any(|says| !says["audits"]["pairs"].is_null()) {
                 true => figures("audits", "verified_ms").into_iter().max(),
                 false => figures("audits", "oldest_ms").into_iter().max(),
@@ -64,7 +63,7 @@ impl Going {
         }
     }
 
-    /// Returns pairs of a name and a sentence.
+    /// Returns pairs of a label and a sentence.
     pub(super) fn sentences(&self) -> Vec<(&'static str, String)> {
         let hints = match self.hints {
             0 => "none is kept for another node".to_string(),
@@ -85,7 +84,7 @@ impl Going {
         let mut audits = match (self.audit_oldest_ms, self.audits_begin_ms) {
             (Some(ms), _) => format!("the oldest is of {} ago", span(ms / 1000)),
             (None, Some(ms)) => format!("none yet; the first within {}", span(ms / 1000)),
-            (None, None) => "no node told of any".to_string(),
+            (None, None) => "no node reported any".to_string(),
         };
         if self.audits_missing + self.audits_different > 0 {
             let (missing, different) = (grouped(self.audits_missing), grouped(self.audits_different));

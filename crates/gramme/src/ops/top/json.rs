@@ -1,4 +1,4 @@
-//! Returns one look as a line of JSON, for programs.
+//! Formats each poll of `gramme top` as a line of JSON, for scripts.
 
 use super::going::Going;
 use super::ring;
@@ -7,7 +7,7 @@ use crate::ops::status::load::Load;
 use gramme_server::time::iso;
 use serde_json::{Value as Json, json};
 
-/// Returns the line for an answer that came at `time_ms`.
+/// Returns the line for a response that arrived at `time_ms`.
 pub(super) fn answered(view: &View, load: Option<&Load>, time_ms: u64) -> Json {
     let overview = &view.overview;
     let shares = load.map(|load| load.shares(view.nodes())).unwrap_or_default();
@@ -51,7 +51,7 @@ pub(super) fn answered(view: &View, load: Option<&Load>, time_ms: u64) -> Json {
     })
 }
 
-/// Returns the line for a request at `time_ms` that got no answer.
+/// Returns the line for a request that failed at `time_ms`.
 pub(super) fn silent(why: &str, time_ms: u64) -> Json {
     json!({ "time": iso(time_ms), "error": why })
 }

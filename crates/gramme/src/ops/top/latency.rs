@@ -1,15 +1,15 @@
-//! The latencies of requests between two answers of a node. Nodes report histograms that grow until the process ends,
-//! and the difference of two histograms shows the requests in between. The dashboard's `latency.js` does the same.
+//! Computes request latencies between two polls of a node. Nodes report cumulative histograms, so the difference of two covers the requests
+//! in between. The dashboard's `latency.js` does the same.
 
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// The number of requests for each bucket of the histogram, by the bucket's upper bound in microseconds.
+/// Request counts by histogram bucket, keyed by the bucket's upper bound in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Histogram(BTreeMap<u64, u64>);
 
 impl Histogram {
-    /// Reads pairs of a bound and a count, as a node's status has them; none if the node reports none.
+    /// Parses the (bound, count) pairs from a node's status. Returns `None` if the node reports none.
     pub(crate) fn read(pairs: &Json) -> Option<Histogram> {
         let pairs = pairs.as_array()?.iter();
         Some(Histogram(pairs.filter_map(|pair| Some((pair[0].as_u64()?, pair[1].as_u64()?))).collect()))
@@ -30,12 +30,12 @@ impl Histogram {
         }
     }
 
-    /// Returns the number of all requests.
+    /// Returns the total number of requests.
     pub(crate) fn total(&self) -> u64 {
         self.0.values().sum()
     }
 
-    /// Returns the upper bound of the bucket with this quantile, in microseconds; none if the histogram is empty.
+    /// Returns the upper bound of the bucket that contains this quantile, in microseconds, or `None` if the histogram is empty.
     pub(crate) fn quantile_us(&self, quantile: f64) -> Option<u64> {
         let mut rank = (self.total() as f64 * quantile).ceil() as u64;
         self.0.iter().find_map(|(bound, count)| {

@@ -1,5 +1,4 @@
-//! Describes a change of the ring that is under way, or that waits for a node or an operator, from what the overview
-//! says of it (`change`).
+//! Describes a ring change that is in progress, or is waiting for a node or an operator, based on the overview's `change` field.
 
 use crate::ops::ring_change::{course_parts, partitions, remarks};
 use crate::ops::status::word;
@@ -7,7 +6,7 @@ use crate::support::output::counted;
 use gramme_server::figures::bytes;
 use serde_json::{Value as Json, json};
 
-/// Returns pairs of a name and a sentence; none if nothing changes and no node asks to join.
+/// Returns pairs of a label and a sentence. Empty if nothing is changing and no node is asking to join.
 pub(super) fn sentences(change: &Json) -> Vec<(&'static str, String)> {
     let layout = &change["layout"];
     if !layout.is_object() {
@@ -18,7 +17,7 @@ pub(super) fn sentences(change: &Json) -> Vec<(&'static str, String)> {
     under_way.into_iter().chain(handing).chain(remarks(layout)).map(|sentence| ("ring", sentence)).collect()
 }
 
-/// Joins the parts, with a bar after the layouts, and the rate after the number of partitions.
+/// Joins the parts, with a progress bar after the layouts, and the rate after the partition count.
 fn with_bar(mut parts: Vec<String>, change: &Json) -> String {
     let (there, all) = partitions(told(change));
     if all == 0 {
@@ -33,7 +32,7 @@ fn with_bar(mut parts: Vec<String>, change: &Json) -> String {
     format!("{} {bar} {}", parts[0], parts[1..].join(", "))
 }
 
-/// Describes which former homes still keep data, when all nodes already read by the new layout.
+/// Lists the former homes that still have data after all nodes have switched their reads to the new layout.
 fn handing_over(change: &Json) -> Option<String> {
     let busy =
         told(change).iter().filter(|node| node["handing_over"].as_u64().is_some_and(|count| count > 0));
@@ -45,7 +44,7 @@ fn handing_over(change: &Json) -> Option<String> {
     (!busy.is_empty()).then(|| format!("former homes hand over: {}", busy.join(", ")))
 }
 
-/// Returns the change of the ring as JSON; `null` if the asked node reports nothing.
+/// Returns the ring change as JSON, or `null` if the queried node reports nothing.
 pub(super) fn json(change: &Json) -> Json {
     let layout = &change["layout"];
     if !layout.is_object() {

@@ -1,6 +1,6 @@
-//! The screen of `gramme top`: as much as fits, the most important first.
+//! Lays out the screen of `gramme top`: as much as fits, most important first.
 //!
-//! Invariant: the screen never exceeds the given size. Nodes with problems are shown before all others.
+//! Invariant: the screen never exceeds the given size. Nodes with problems take priority over all others.
 
 use super::busy;
 use super::going::{Going, load_sentence};
@@ -16,11 +16,11 @@ use std::time::Duration;
 pub(super) struct Shown<'a> {
     pub(super) view: &'a View,
     pub(super) load: Option<&'a Load>,
-    /// The time of day at which the answer came.
+    /// The time of day at which the response arrived.
     pub(super) answered: &'a str,
     /// The time since the first request.
     pub(super) now: Duration,
-    /// Why the last request got no answer; none if it got one.
+    /// Why the last request failed, if it did.
     pub(super) silent: Option<&'a str>,
 }
 
@@ -29,7 +29,7 @@ pub(super) fn screen(shown: &Shown<'_>, size: Size) -> Vec<Line> {
     lines.push(Line::default());
     let (mut wrong, going) = (wrong(shown, size.columns), going(shown, size.columns));
     let nodes = shown.view.nodes().len();
-    // The table has two more lines: its header, and the sums of all nodes.
+    // The table has two more lines: its header, and the totals.
     let room = size.rows.saturating_sub(lines.len() + 2);
     let listed = nodes.min(room.saturating_sub((wrong.len() + going.len() + 1).min(room / 2)));
     lines.extend(table(shown, listed, size.columns));
@@ -38,7 +38,7 @@ pub(super) fn screen(shown: &Shown<'_>, size: Size) -> Vec<Line> {
         lines.push(Line::of(Paint::Quiet, format!("… {more}")));
     }
     lines.push(Line::default());
-    // The list of problems leaves room for the other sentences; `gramme status` shows all of them.
+    // Leave space for the activity lines. `gramme status` shows all the problems.
     let most = size.rows.saturating_sub(lines.len() + going.len()).clamp(WRONG_LINES_MIN, WRONG_LINES_MAX);
     if wrong.len() > most {
         wrong.truncate(most - 1);
@@ -67,7 +67,7 @@ fn head(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
         }
     };
     let when = match shown.silent {
-        Some(_) => format!("what is below is of {} UTC", shown.answered),
+        Some(_) => format!("the data below is from {} UTC", shown.answered),
         None => format!("{} UTC, {age} ago", shown.answered),
     };
     let second = format!(
@@ -84,8 +84,7 @@ fn head(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
 
 type Cell = (Paint, String);
 
-/// A column of the table. `spare` says how early the column is left out on a narrow screen: the highest first, 0
-/// never.
+/// A column of the table. On a narrow screen, columns with the highest `drop_priority` are dropped first; those with 0 never are.
 struct Column {
     name: &'static str,
     is_words: bool,
@@ -100,7 +99,7 @@ impl Column {
     }
 }
 
-/// Returns the table: its header, the sums of all nodes, and `listed` nodes.
+/// Returns the table: its header, the totals, and `listed` nodes.
 fn table(shown: &Shown<'_>, listed: usize, columns: usize) -> Vec<Line> {
     let shares = shown.load.map(|load| load.shares(shown.view.nodes())).unwrap_or_default();
     let weights: f64 = shown.view.nodes().iter().map(weight).sum();
@@ -131,7 +130,7 @@ fn table(shown: &Shown<'_>, listed: usize, columns: usize) -> Vec<Line> {
             let (paint, text) = cell(column);
             let blank = " ".repeat(column.width() - text.chars().count());
             let gap = if at == 0 { "" } else { "  " };
-            // The last column needs no trailing blanks.
+            // The last column needs no trailing spaces.
             line = match column.is_words {
                 true if at + 1 == all.len() => line.and(Paint::Plain, gap).and(paint, text),
                 true => line.and(Paint::Plain, gap).and(paint, text).and(Paint::Plain, blank),
@@ -153,7 +152,7 @@ fn has_load(load: Option<&Load>) -> bool {
     load.is_some_and(|load| load.total() > 0.0)
 }
 
-/// Chooses the nodes to list. If there is no room for all, nodes with problems come first.
+/// Chooses the nodes to list. If not all fit, those with problems take priority.
 fn chosen(view: &View, listed: usize) -> Vec<usize> {
     let rank = |at: &usize| match view.nodes()[*at]["colour"].as_str() {
         Some("green") => 2,
@@ -167,7 +166,7 @@ fn chosen(view: &View, listed: usize) -> Vec<usize> {
     order
 }
 
-/// A node with everything that the table shows of it.
+/// A node, with everything that the table shows about it.
 struct Member<'a> {
     row: &'a Row,
     node: &'a Json,
@@ -197,8 +196,7 @@ impl Member<'_> {
         )
     }
 
-    /// Shows the node's share of the load. It is marked if it differs from the fair share by more than 15 %, the
-    /// paper's limit.
+    /// Shows the node's share of the load, highlighted if it differs from the fair share by more than the paper's 15 % threshold.
     fn load(&self) -> Cell {
         let Some(carries) = self.carries else { return nothing() };
         let is_out = (carries - self.fair).abs() > 0.15 * self.fair;
@@ -216,7 +214,7 @@ impl Member<'_> {
         (paint, format!("{percent}%"))
     }
 
-    /// Shows the free disk space, marked by the same limits as in `gramme doctor`.
+    /// Shows the free disk space, highlighted at the same multiples of the reserve as in `gramme doctor`.
     fn free(&self) -> Cell {
         let Some(free) = self.says("machine", "disk_free_bytes") else { return nothing() };
         let reserve = self.says("machine", "disk_reserve_bytes").unwrap_or(0);
@@ -291,7 +289,7 @@ fn per_s(rate: &Rate) -> Cell {
     (Paint::Plain, shown)
 }
 
-/// Shows milliseconds; times below ten have one decimal.
+/// Formats microseconds as milliseconds, with one decimal below 10.
 fn millis(us: u64) -> Cell {
     (Paint::Plain, if us < 9950 { format!("{:.1}", us as f64 / 1000.0) } else { grouped((us + 500) / 1000) })
 }
@@ -300,7 +298,7 @@ fn percent(part: f64) -> String {
     format!("{:.1}%", part * 100.0)
 }
 
-/// Cuts a long name, so that the other columns have room.
+/// Truncates a long name, to leave space for the other columns.
 fn cut(name: &str) -> String {
     if name.chars().count() <= NAME_MAX {
         return name.to_string();
@@ -326,7 +324,7 @@ fn wrong(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
     problems.iter().flat_map(|(paint, name, sentence)| under(*paint, name, sentence, columns)).collect()
 }
 
-/// Returns what the cluster does besides requests, and the legend of the table.
+/// Returns the lines on background activity, and the table's legend.
 fn going(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
     let mut sentences = ring::sentences(&shown.view.overview["change"]);
     sentences.extend(Going::of(shown.view).sentences());
@@ -343,18 +341,18 @@ fn going(shown: &Shown<'_>, columns: usize) -> Vec<Line> {
     lines
 }
 
-/// Returns a name with a sentence beside it, which may take several lines.
+/// Returns a label followed by a sentence, which wraps with a hanging indent.
 fn under(paint: Paint, name: &str, sentence: &str, columns: usize) -> Vec<Line> {
     let indent = name.chars().count();
     let line = |(at, part): (usize, String)| match at {
         0 => Line::of(paint, name).and(Paint::Plain, part),
         _ => Line::of(Paint::Plain, " ".repeat(indent)).and(Paint::Plain, part),
     };
-    // On a very narrow screen the sentence is cut, or each word would need its own line.
+    // On a very narrow screen, let the sentence be truncated rather than put each word on its own line.
     wrapped(sentence, columns.saturating_sub(indent).max(20)).into_iter().enumerate().map(line).collect()
 }
 
-/// Breaks a text between words, into lines of at most `columns` characters.
+/// Wraps a text at spaces, into lines of at most `columns` characters.
 fn wrapped(text: &str, columns: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for next in text.split(' ') {
@@ -374,7 +372,7 @@ fn wrapped(text: &str, columns: usize) -> Vec<String> {
 const NAME_MAX: usize = 24;
 const WRONG_LINES_MIN: usize = 2;
 const WRONG_LINES_MAX: usize = 8;
-const LEGEND: &str = "P99: 99 % of requests since the last look took at most so many ms; LOAD: part of all work, last minute or two; FAIR: by weight";
+const LEGEND: &str = "P99: 99th percentile of latency since the last update, in ms; LOAD: share of all work in the last minute or two; FAIR: by weight";
 
 #[cfg(test)]
 mod tests {
@@ -412,8 +410,7 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// Returns the second of two looks at two nodes, one second apart. In between, n0 served 100 gets, and n1 served
-    /// 2,040 gets and 1 put.
+    /// Returns the view after two polls of two nodes, one second apart. In between, n0 served 102 gets, and n1 served 2,040 gets and 1 put.
     fn busy() -> View {
         let first = overview(vec![
             node("n0", "green", says(9_000, 0, 0)),
@@ -502,7 +499,7 @@ mod tests {
     fn without_an_answer_the_last_one_stays_with_its_age() {
         let screen = text(&busy(), at(31), Some("http://h:0: no answer within 3000 ms"), 130, 40);
         assert_eq!(screen[0], "SILENT    no answer for 30 s: http://h:0: no answer within 3000 ms");
-        assert!(screen[1].starts_with("what is below is of 08:12:05 UTC, seen from n0"), "{}", screen[1]);
+        assert!(screen[1].starts_with("the data below is from 08:12:05 UTC, seen from n0"), "{}", screen[1]);
         assert!(screen[6].starts_with("n1"), "{}", screen[6]);
     }
 
