@@ -4,12 +4,10 @@
 //! The hint rows are the only durable state. When a shard opens, it rebuilds the counts, the sizes and the seen clock
 //! from them. So if the node crashes while it removes a store, the rebuilt seen clock covers only the rows that remain.
 //!
-//! Invariant: a hint store is destroyed whole, with its rows, seen clock and incarnation, and only when every home has
-//! durably seen everything in it. If single hints were removed, the store's seen clock would still cover writes that
-//! the store no longer has.
+//! Invariant: a hint store is destroyed as a unit, with its rows, seen clock and incarnation, and only when every home has durably seen
+//! everything in it. If individual hints were removed, the seen clock would still cover writes that the store no longer has.
 //!
-//! A full store refuses new hints, so that the coordinator asks the next fallback. A store never drops a hint to make
-//! room for another.
+//! A full store refuses new hints, so that the coordinator tries the next fallback. It never evicts a hint.
 
 use crate::probe::Probe;
 use crate::replica::{HintStore, Keeping, Replica, Shared};
@@ -27,17 +25,17 @@ use std::rc::Rc;
 
 pub(crate) struct HintStores {
     pub(crate) shared: Shared,
-    /// The limit for the bytes of all stores together.
+    /// The size limit for all stores together.
     bytes_max: u64,
     stores: RefCell<BTreeMap<PartitionId, Rc<HintStore>>>,
-    /// The level of the present alarm, in per cent of the limit; 0 if there is no alarm.
+    /// The current alarm level, as a percentage of the limit; 0 if there is no alarm.
     alarm: Cell<u64>,
     /// Notified when a store has been removed, and when its removal has failed.
     changed: Signal,
     offers: Cell<usize>,
     /// Whether an offer could not begin because too many were running.
     offers_wait: Cell<bool>,
-    /// Whether the next round of handoff is due at once.
+    /// Whether the next round of handoff is due immediately.
     pub(crate) hurry: Cell<bool>,
     pub(crate) hurried: Signal,
 }
@@ -121,8 +119,7 @@ impl HintStores {
         begun
     }
 
-    /// Notes that an offer of a store to a home has ended. If another offer could not begin because too many were
-    /// running, starts the next round of handoff at once.
+    /// Records that an offer has ended. If another was blocked by the concurrency limit, starts the next round of handoff immediately.
     pub(crate) fn end_offer(&self, store: &HintStore, home: NodeId) {
         store.offering.borrow_mut().remove(&home);
         self.offers.set(self.offers.get() - 1);
@@ -148,7 +145,7 @@ impl HintStores {
         self.stores.borrow().get(&partition).cloned()
     }
 
-    /// Raises the alarm if the stores are nearly full, and ends it once they have clearly more room again.
+    /// Raises the alarm if the stores are nearly full, and clears it once they are well below the threshold.
     pub(crate) fn look(&self) {
         self.look_at(100 * self.bytes() / self.bytes_max.max(1));
     }
@@ -164,7 +161,7 @@ impl HintStores {
         }
     }
 
-    /// Returns the figures about the hint stores that operators see.
+    /// Returns the statistics of the hint stores, for operators.
     pub(crate) fn status(&self) -> HintsStatus {
         let stores = self.stores.borrow();
         let now_ms = self.shared.env.time_ms();
@@ -225,6 +222,5 @@ impl HintStores {
     }
 }
 
-/// By how many per cent the stores must fall below the threshold before the alarm ends. Without this gap, the alarm
-/// could be raised and ended again and again with single hints.
+/// How many percentage points below the threshold the alarm clears. Without this hysteresis, single hints could make it flap.
 const ALARM_OFF_PERCENT: u64 = 10;

@@ -1,9 +1,8 @@
-//! Opens a home when the process starts: reads its state back from the disk.
+//! Opens a home's replica at startup, by loading its state from disk.
 //!
-//! Invariant: if a part of the state is missing or garbled, the home's copy counts as one that has lost something, and
-//! is refilled.
+//! Invariant: if any of that state is missing or corrupt, the replica counts as having lost data, and is refilled.
 //!
-//! If the disk fails to answer, the home does not open: a failing disk does not count as an empty one.
+//! On an I/O error the replica does not open: a failing disk is not treated as an empty one.
 
 use super::{Replica, Role, Shared};
 use crate::data_state::HomeCopy;
@@ -17,7 +16,7 @@ use gramme_core::{Frontier, Incarnation, PartitionId, Seen, Stamp};
 use gramme_storage::EngineError;
 
 impl Replica {
-    /// Opens a home: reads its state back, and adds the row of a new incarnation to the batch being filled.
+    /// Loads a home's state, and adds the row of a new incarnation to the current batch.
     pub(crate) async fn open(shared: &Shared, partition: PartitionId) -> Result<Replica, EngineError> {
         let env = &shared.env;
         let (seen, last_stamp, garbled) = load_seen(env, partition).await?;
@@ -37,7 +36,7 @@ impl Replica {
             || matches!(row, Loaded::Garbled)
             || matches!(row, Loaded::Nothing) && !seen.is_empty();
         let replica = Replica::blank(shared, partition, Role::Home);
-        // A home without rows has nothing to list.
+        // A home without rows has nothing to queue for reclaiming.
         replica.due.set_whole(matches!(row, Loaded::Nothing) && seen.is_empty());
         if let Loaded::Row(incarnation, copy) = row {
             *replica.copy.borrow_mut() = copy;
@@ -58,8 +57,7 @@ impl Replica {
     }
 }
 
-/// Reads the seen clock, the last stamp that was stored with it, and the keys of its garbled rows. If there are garbled
-/// rows, the copy is refilled.
+/// Reads the seen clock, the last stamp stored with it, and the keys of its corrupt rows. Any corrupt row causes a refill.
 async fn load_seen(env: &Env, partition: PartitionId) -> Result<(Seen, Stamp, Vec<Bytes>), EngineError> {
     let mut seen = Seen::new();
     let mut last_stamp = Stamp::default();
@@ -70,8 +68,8 @@ async fn load_seen(env: &Env, partition: PartitionId) -> Result<(Seen, Stamp, Ve
             Ok(Some(page)) if !page.damaged => page,
             Ok(None) => break,
             Ok(Some(_)) | Err(EngineError::Corrupt(_)) => {
-                // Not even the keys of the garbled rows can be read. The key of the default incarnation's row stands
-                // for them, so that the list is not empty.
+                // Even the keys of the corrupt rows are unreadable. The default incarnation's row is a placeholder for them, so that the
+                // list is not empty.
                 garbled.push(rows::seen_row(partition, KIND_SEEN, Incarnation::default()));
                 break;
             }
@@ -92,7 +90,7 @@ async fn load_seen(env: &Env, partition: PartitionId) -> Result<(Seen, Stamp, Ve
     Ok((seen, last_stamp, garbled))
 }
 
-/// What the disk has of the row with a home's incarnation and the state of its copy.
+/// The result of reading a replica's metadata row, which holds its incarnation and data state.
 enum Loaded {
     Nothing,
     Row(Incarnation, HomeCopy),
@@ -112,7 +110,7 @@ async fn load_row(env: &Env, partition: PartitionId) -> Result<Loaded, EngineErr
     Ok(found.map_or(Loaded::Garbled, |(incarnation, copy)| Loaded::Row(incarnation, copy)))
 }
 
-/// Reads up to which incarnation the list of records that may go is whole. `None` if nobody knows.
+/// Reads the last incarnation under which the reclaim queue was complete, if that is known.
 async fn load_bookmark(env: &Env, partition: PartitionId) -> Result<Option<Incarnation>, EngineError> {
     match env.engine().get(&rows::row(partition.0, KIND_DUE, &[])).await {
         Ok(found) => Ok(found.and_then(|bytes| rows::decode_bookmark(&bytes).ok())),
@@ -129,8 +127,8 @@ async fn load_members(env: &Env, partition: PartitionId) -> Result<Members, Engi
     }
 }
 
-/// Reads the stored reclaim frontier. Returns `None` if it is garbled. The copy is then refilled, because without its
-/// frontier the home could accept late copies of values that it has already removed.
+/// Reads the stored reclaim frontier, or returns `None` if it is corrupt. The replica is then refilled, because without its frontier it
+/// could accept late copies of values that it has already reclaimed.
 async fn load_frontier(env: &Env, partition: PartitionId) -> Result<Option<Frontier>, EngineError> {
     match env.engine().get(&rows::row(partition.0, KIND_FRONTIER, &[])).await {
         Ok(None) => Ok(Some(Frontier::none())),

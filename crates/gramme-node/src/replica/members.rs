@@ -1,6 +1,5 @@
-//! Remembers which writes each other home of a partition has reported as durably seen. From these reports a home
-//! computes the frontier. It also sends each peer the peer's own last report: a peer that has seen less than it once
-//! reported has lost something (`docs/protocol.md#deletes`, `#refill`).
+//! Tracks which writes each other home of a partition has reported as durably seen. The frontier is computed from these reports. Each peer
+//! is also sent its own last report: if it has seen less than it once reported, it has lost data (`docs/protocol.md#deletes`, `#refill`).
 //!
 //! Invariant: within one generation the reported numbers only grow. A report from a greater generation replaces the
 //! earlier ones.
@@ -19,7 +18,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// Decodes the stored reports. If the row is garbled, begins without any.
+    /// Decodes the stored reports. Starts empty if the row is corrupt.
     pub(crate) fn read(row: Option<&Bytes>) -> Members {
         let known = row.and_then(|row| rows::decode_members(row).ok()).unwrap_or_default();
         Members { known, unsaved: false }
@@ -44,8 +43,7 @@ impl Members {
         self.known.get(&member)
     }
 
-    /// Whether another home now reports another generation than the remembered one, or has seen less than it once
-    /// reported.
+    /// Whether another home now reports a different generation than the remembered one, or has seen less than it once reported.
     pub(crate) fn is_more_than(&self, member: NodeId, generation: Generation, bases: &Frontier) -> bool {
         self.known.get(&member).is_some_and(|known| {
             known.generation != generation.number || generation.complete && !bases.reaches(&known.bases)

@@ -1,4 +1,4 @@
-//! Merges a record that another node sent into the record that this replica has of the key.
+//! Merges a record from another node into this replica's record of the key.
 //!
 //! Refuses a record if one of its values fails its checksum, and drops copies that arrive too late
 //! (`docs/protocol.md#late-copies`).
@@ -24,9 +24,9 @@ pub(crate) struct Merged {
 }
 
 impl Replica {
-    /// Merges a record from another node into the stored one, and returns the batch that has the merged record. `stamp`
-    /// is the sender's frontier. If this replica is a fallback, `hint_for` names the homes for which it keeps the
-    /// record. First calls `may`, after the last wait, and merges nothing if `may` refuses.
+    /// Merges a record from another node into the stored one, and returns the batch that holds the result. `sender_frontier` is the reclaim
+    /// frontier of that node. On a fallback, `hint_for` lists the homes that the hint is for. `precheck` is called after the last await; if
+    /// it fails, nothing is merged.
     pub(crate) async fn merge(
         &self,
         key: &Key,
@@ -61,7 +61,7 @@ impl Replica {
             self.env.probe(Probe::Healed);
         }
         if joined.summaries().next().is_some() {
-            // The caller has left out elements, because this replica had seen their write. It has let that record go since.
+            // The caller skipped fetching the elements because this replica had seen their write, but that record has been removed since.
             return Err(Reason::Unavailable);
         }
         let collapsed = joined.collapse_retries().then(|| self.next_dot());
@@ -69,7 +69,7 @@ impl Replica {
             joined = joined.with_event(dot);
         }
         check_clock(&joined)?;
-        // Other nodes can keep a hint, so hints leave the last memory to this node's own partitions.
+        // Another node can take a hint instead, so the last of the memory is reserved for this node's own partitions.
         let refused_from = if self.role == Role::Home { Pressure::Critical } else { Pressure::Full };
         self.store.check_merge(local.record(), &joined, refused_from).map_err(disk)?;
         let homes = united(&local.hint_for, hint_for);
@@ -91,9 +91,9 @@ impl Replica {
         Ok(Merged { batch })
     }
 
-    /// Overwrites a row that cannot be read with `record`, which joins what all other homes hold of the key. If the row
-    /// can be read after all, leaves it unchanged. The replica takes a new incarnation: the lost record may have had
-    /// writes named under the old one, and no later write may claim to have seen them.
+    /// Overwrites an unreadable row with `record`, the join of the other homes' records. Leaves the row alone if it turns out to be
+    /// readable. The replica takes a new incarnation: the lost record may have had dots of the old one, and no later write may claim to
+    /// have seen them.
     pub(crate) async fn mend(&self, key: &Key, record: &Record) -> Result<(), Reason> {
         self.check_room()?;
         if self.ended.bears_void(record) {
@@ -116,7 +116,7 @@ impl Replica {
         self.follow(record);
         let fresh = self.note_seen(record.siblings().iter().map(|sibling| sibling.dot));
         let seen = fresh.into_iter().map(|incarnation| self.seen_row(incarnation));
-        // Nobody knows which hash the lost record added to the tree, so a scan must build the tree again.
+        // The lost record's hash is unknown, so a scan must rebuild the tree.
         let tree = self.trees.get().map(|trees| trees.forget(self.partition));
         let others = seen.chain(tree).chain(self.entry_for(&row, &Record::new(), record));
         let others = others.map(|(row, value)| (row, Some(value))).chain(elements);
@@ -126,9 +126,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Checks whether a peer's record has writes that this replica named under its present incarnation and does not
-    /// know. If so, the replica has lost something (`docs/protocol.md#refill`): a home begins a refill, and a fallback
-    /// takes a new incarnation.
+    /// The tripwire: checks whether a peer's record has dots of this replica's current incarnation that the replica does not know. If so,
+    /// it has lost data (`docs/protocol.md#refill`): a home starts a refill, and a fallback takes a new incarnation.
     fn trip_if_amnesiac(&self, local: &Record, incoming: &Record) -> Result<(), Reason> {
         let forgot = is_amnesia(local, incoming, self.incarnation.get(), &self.frontier());
         if forgot {

@@ -1,5 +1,5 @@
-//! Coordinates a write: the replica names it with a new dot, removes the siblings that the write's context covers, and
-//! stores the result in one batch.
+//! Stores a write that this replica coordinates: assigns it a new dot, removes the siblings that its context covers, and stores the result
+//! in one batch.
 //!
 //! Invariant: a replica takes each dot from a live counter and never from a stored clock.
 
@@ -29,15 +29,15 @@ pub(crate) struct Minted {
     pub(crate) dot: Dot,
     pub(crate) batch: BatchId,
     pub(crate) sent: Sent,
-    /// About how many bytes the elements of a large collection have.
+    /// The approximate size of a large collection's elements.
     pub(crate) element_bytes: usize,
     /// The client's context after the write.
     pub(crate) context: Context,
     /// How many siblings the key has now.
     pub(crate) siblings: usize,
-    /// The number after an addition.
+    /// The counter's value after an increment.
     pub(crate) number: Option<i64>,
-    /// The keyspace notifications of the write, which leave when this is dropped.
+    /// The keyspace notifications of the write, which are published when this is dropped.
     pub(crate) announcement: Option<Box<Announcement>>,
 }
 
@@ -52,18 +52,16 @@ pub(crate) struct Decided {
 }
 
 impl Replica {
-    /// Coordinates a write: gives it a new dot, removes the siblings that its context covers, and adds the result to
-    /// the batch being filled.
+    /// Coordinates a write: assigns it a new dot, removes the siblings that its context covers, and adds the result to the current batch.
     ///
-    /// - `found` is the context of the read that the coordinator made before a conditional put, or before a delete
-    ///   without a context. If the client sent no context, the write replaces what that read found.
-    /// - If the record already has this write from an earlier attempt, nothing is written. The context in the answer
-    ///   then covers only the client's context and the earlier attempt, not later writes.
-    /// - A fallback keeps the record for the homes `hint_for`.
-    /// - If the stored record cannot be read and there is no other copy, the write replaces the record, since nobody
-    ///   can restore it.
-    /// - `may` is called after the last wait, just before the write. If `may` refuses, if anything else fails, or if
-    ///   the caller drops the future before it resolves, the write is not made.
+    /// - `read_context` comes from the coordinator's read before a conditional put, or before a delete without a context. If the client
+    ///   sent no context, the write replaces what that read found.
+    /// - If the record already has this write from an earlier attempt, nothing is written. The returned context then covers only the
+    ///   client's context and the earlier attempt, not later writes.
+    /// - A fallback keeps the record for the homes in `hint_for`.
+    /// - If the stored record is unreadable and there is no other replica to restore it from, the write replaces it.
+    /// - `precheck` is called after the last await, just before the write. If it or anything else fails, or if the caller drops the future
+    ///   before it resolves, nothing is written.
     pub(crate) async fn put(
         &self,
         put: &Put,
@@ -88,7 +86,7 @@ impl Replica {
         let adopted = match decided {
             None => self.adopt(put, &row, &local, now_ms),
             Some(decided) => decided.is_stored.then(|| {
-                // A later write may have replaced it. A home that has that one needs no other.
+                // A later write may have replaced it. Then it suffices for a home to have that later write.
                 let sibling = local.record().sibling_of(put.request).or(local.record().last_written());
                 self.as_stored(put, &row, &local, sibling.map(|sibling| sibling.dot).unwrap_or_default())
             }),
@@ -101,7 +99,7 @@ impl Replica {
             return Err(Reason::Unexpected);
         }
         if matches!(put.op, Op::Add { .. }) && !hint_for.is_empty() {
-            // The homes may have counted further.
+            // The homes may have increments that this fallback lacks.
             return Err(Reason::Unavailable);
         }
         let seen = put.context.as_ref().filter(|_| needs_latest(&put.op, local.record(), now_ms));
@@ -136,8 +134,8 @@ impl Replica {
         Ok(Minted { number, announcement: self.announce(&put.key, events), ..minted })
     }
 
-    /// Coordinates a tombstone that replaces the expired siblings of a key, if there are any. The tombstone replaces
-    /// only the expired siblings and has the latest of their stamps, so that readers get the same answer as before.
+    /// Coordinates a tombstone that replaces the expired siblings of a key, if there are any. It covers only those siblings and takes the
+    /// latest of their stamps, so that reads return the same result as before.
     pub(crate) async fn bury(
         &self,
         key: &Key,
@@ -180,7 +178,7 @@ impl Replica {
         Ok(Some(Minted { announcement, ..minted }))
     }
 
-    /// Adds the record with the new write to the batch being filled, and marks the write's dot as used.
+    /// Adds the record with the new write to the current batch, and marks the write's dot as used.
     pub(super) fn mint(
         &self,
         row: Bytes,
@@ -208,14 +206,14 @@ impl Replica {
         Ok(Minted { dot, batch, sent, element_bytes, context, siblings, number: None, announcement: None })
     }
 
-    /// Whether this copy has all that the client of a context has seen of the key.
+    /// Whether this replica has every write of the key that `context` covers.
     pub(crate) async fn has_seen(&self, key: &Key, context: &Context) -> bool {
         let local = self.store.latest(&self.row(key)).await;
         local.map_or(true, |local| self.knows(local.record(), context))
     }
 
-    /// Looks for the last write of each run. A home's seen clock has those that its record no longer names; the hints that a
-    /// fallback has seen may be gone.
+    /// Checks the last dot of each interval of the context. A home also consults its seen clock, for dots pruned from the record. A
+    /// fallback cannot, because the hints that it has seen may be gone.
     fn knows(&self, record: &Record, context: &Context) -> bool {
         let seen = self.seen();
         context.clock.intervals().iter().all(|run| {
@@ -231,7 +229,7 @@ impl Replica {
         Some(Minted { number, ..self.as_stored(put, row, local, dot) })
     }
 
-    /// Returns the result of a put that the record has already.
+    /// Returns the result of a put that the record already contains.
     fn as_stored(&self, put: &Put, row: &Bytes, local: &StoredRecord, dot: Dot) -> Minted {
         let saw = put.context.clone().unwrap_or_default();
         let record = local.record();
@@ -276,9 +274,9 @@ impl Replica {
     }
 }
 
-/// Whether a put would do harm at a replica that lacks what its client has read. A new time to live would be stored with an old
-/// value, an addition would replace others without counting them, a removal would miss its elements, and an edit would start a
-/// collection anew whose expiry was postponed.
+/// Whether a put would corrupt data at a replica that lacks what its client has read. A new TTL would be stored with an old value, an
+/// increment would overwrite others without counting them, a removal would miss its elements, and an edit would restart a collection whose
+/// TTL had been extended.
 fn needs_latest(op: &Op, local: &Record, now_ms: u64) -> bool {
     let has_expired = || local.expires_ms().is_some_and(|at| at <= now_ms);
     op.kept_stamp().is_some()
@@ -287,7 +285,7 @@ fn needs_latest(op: &Op, local: &Record, now_ms: u64) -> bool {
         || op.is_for_collection() && has_expired()
 }
 
-/// Whether another client has written since the coordinator checked the put's condition against `found`.
+/// Whether another client has written since the coordinator checked the put's condition against `read_context`.
 fn has_changed(put: &Put, local: &Record, found: Option<&Context>, mode: Mode, now_ms: u64) -> bool {
     let is_new = |sibling: &Sibling| found.is_some_and(|found| !found.clock.covers(sibling.dot));
     match put.expect {
@@ -299,16 +297,16 @@ fn has_changed(put: &Put, local: &Record, found: Option<&Context>, mode: Mode, n
     }
 }
 
-/// Returns the context of what a put replaces at least: what its client or its coordinator has read.
+/// Returns the context that a put replaces at a minimum: what its client or its coordinator has read.
 fn replaced_by(put: &Put, found: Option<Context>, local: &Record, mode: Mode) -> Context {
     // In an `lww` bucket a put that expects no value also replaces a tombstone that the read has left out.
     let found = found.filter(|_| (put.expect, mode) != (Some(Expect::Absent), Mode::Lww));
-    // A change of a collection replaces only what it builds on. Its client may have seen elements that are not here.
+    // A collection edit replaces only the state that it builds on, because its client may have seen elements that are not here.
     let given = put.context.clone().filter(|_| !put.op.is_for_collection());
     given.or(found).unwrap_or_else(|| blindly(local, mode))
 }
 
-/// Returns the number that the write with this dot has stored.
+/// Returns the counter value that the write with this dot has stored.
 fn number_at(record: &Record, dot: Dot) -> Option<i64> {
     match &record.sibling(dot)?.content {
         Content::Value(text) => counter::whole(text),
@@ -325,8 +323,8 @@ fn blindly(local: &Record, mode: Mode) -> Context {
     }
 }
 
-/// Refuses a put that goes beyond the sibling limits, unless the put leaves fewer or smaller siblings than before.
-/// Merges have no such limits: a replica that refused a merge would never become equal to the others.
+/// Refuses a put that exceeds the sibling limits, unless it reduces the number or size of the siblings. Merges have no such limits, because
+/// a replica that refused a merge would never converge.
 fn check_siblings(before: &Record, after: &Record, settings: &BucketSettings) -> Result<(), Reason> {
     let bytes_max = match after.siblings().iter().any(|sibling| elements_of(sibling).is_some()) {
         true => COLLECTION_BYTES_MAX as usize * COLLECTION_SIBLINGS_MAX,

@@ -1,6 +1,5 @@
-//! A home's reclaim frontier, up to which all homes have durably seen every write, and the removal of dead records
-//! below it (`docs/protocol.md#deletes`). [`crate::heal::reclaim`] computes the frontier and goes through the records
-//! that may go.
+//! A home's reclaim frontier, up to which all homes have durably seen every write, and the removal of dead records below it
+//! (`docs/protocol.md#deletes`). [`crate::heal::reclaim`] computes the frontier and works through the reclaim queue.
 //!
 //! Invariant: the frontier that allows a row's removal is written in the same batch as the removal, or in an
 //! earlier one.
@@ -25,7 +24,7 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct Reclaim {
     frontier: RefCell<Frontier>,
-    /// What all homes have seen, until it may become the frontier.
+    /// A candidate frontier that all homes have seen, and that is waiting to take effect.
     settling: RefCell<Settling>,
     /// The homes that are sending this home all their data, each with the frontier that it had when it began.
     filling: RefCell<BTreeMap<NodeId, Frontier>>,
@@ -53,7 +52,7 @@ impl Reclaim {
         !self.filling.borrow().is_empty()
     }
 
-    /// Takes what all homes have seen now, and the furthest that any has. Returns the frontier that has settled.
+    /// Records the minimum (`all`) and maximum (`any`) of what the homes have seen. Returns the frontier that has settled.
     pub(crate) fn settle(&self, all: Frontier, any: Frontier) -> Option<Frontier> {
         self.settling.borrow_mut().settle(all, any)
     }
@@ -65,7 +64,7 @@ impl Reclaim {
         }
     }
 
-    /// Notes that a home has sent all its data, or that the transfer broke off.
+    /// Records that a home has sent all its data, or that the transfer was interrupted.
     pub(crate) fn filling_ends(&self, from: NodeId) {
         self.filling.borrow_mut().remove(&from);
     }
@@ -75,7 +74,7 @@ impl Reclaim {
         self.filling.borrow().values().cloned().collect()
     }
 
-    /// Forgets the frontier of a replica that has lost something.
+    /// Resets the frontier after data loss.
     pub(crate) fn forget(&self) {
         *self.frontier.borrow_mut() = Frontier::none();
         *self.settling.borrow_mut() = Settling::default();
@@ -88,7 +87,7 @@ impl Replica {
         &self.reclaim
     }
 
-    /// Joins `to` into the frontier. The new frontier applies at once, and becomes durable with the batch being filled.
+    /// Joins `to` into the frontier. The new frontier applies immediately, and becomes durable with the current batch.
     pub(crate) fn advance_frontier(&self, to: &Frontier) -> Result<(), EngineError> {
         let before = self.reclaim.frontier();
         let joined = before.join(to);
@@ -106,13 +105,13 @@ impl Replica {
         self.reclaim.serving_until.set(now + Duration::from_millis(PULL_LEASE_MS));
     }
 
-    /// Whether a pull session may be reading from this home. This home reclaims nothing during a session: the asker
-    /// would not receive a removed record, but would count the record's writes as seen at the end.
+    /// Whether a pull session may be reading from this home. Nothing is reclaimed during a session: the receiver would miss a removed
+    /// record, but still count its writes as seen.
     pub(crate) fn is_serving_session(&self, now: Mono) -> bool {
         now < self.reclaim.serving_until.get()
     }
 
-    /// The list of records that this home may let go some day.
+    /// This home's reclaim queue.
     pub(crate) fn due(&self) -> &Due {
         &self.due
     }
@@ -123,8 +122,7 @@ impl Replica {
         self.env.past_ms(self.due.expiry_after_ms)
     }
 
-    /// Cuts down the clock of a record that this home has changed, if it has grown long and the frontier allows it.
-    /// `before` is the record before the change.
+    /// Prunes the clock of a changed record, if it has grown long and the frontier allows it. `before` is the record before the change.
     pub(super) fn leaner(&self, after: Record, before: &Record) -> Record {
         let runs = after.clock.intervals().len();
         if runs <= CLOCK_RUNS_KEPT || self.may_not_forget() {
@@ -137,7 +135,7 @@ impl Replica {
         after
     }
 
-    /// Returns how many runs a number may keep, or `None` if other homes may not have seen all of its record.
+    /// Returns how many runs a counter may keep, or `None` if other homes may not have seen all of its record.
     pub(super) fn runs_kept(&self, record: &Record) -> Option<usize> {
         let frontier = self.reclaim.frontier.borrow();
         let is_settled = matches!(record.siblings(), [one] if frontier.covers(one.dot));
@@ -149,8 +147,7 @@ impl Replica {
         self.role != Role::Home || self.is_incomplete() || self.is_serving_session(self.env.now())
     }
 
-    /// Looks at the record of `key`, which has an entry in the list of records that may go. Removes the record if all
-    /// homes have seen that everything in it is dead.
+    /// Checks the record of a reclaim queue entry, and removes it if it is dead and all homes have seen it.
     pub(crate) async fn look_at(&self, entry: &Bytes, key: Key) -> Result<Look, EngineError> {
         let row = self.row(&key);
         let _lock = self.store.lock(&row).await;
@@ -188,9 +185,9 @@ impl Replica {
         })
     }
 
-    /// Returns the entry that a changed record needs in the list of records that may go, if it needs a new one.
+    /// Returns a new reclaim queue entry for a changed record, if it needs one.
     pub(super) fn entry_for(&self, row: &Bytes, before: &Record, after: &Record) -> Option<(Bytes, Bytes)> {
-        // A node that is not sure of the time looks at a tombstone at once, since a time of its own may be far ahead.
+        // A node that is unsure of the time makes a tombstone due immediately, since its own clock may be far ahead.
         let now_ms = self.env.past_ms(0);
         let (before_s, after_s) = (self.due.look_s(before), self.due.look_s(after)?);
         let entry = self.due.entry(self.partition, &rows::rest(row), before_s, after_s, now_ms);
@@ -198,7 +195,7 @@ impl Replica {
         entry
     }
 
-    /// Like [`Replica::entry_for`], for records with one sibling, of which the later one is a value.
+    /// Like [`Replica::entry_for`], for single-sibling records where `after` holds a value.
     pub(super) fn entry_after(
         &self,
         row: &Bytes,
@@ -221,7 +218,7 @@ impl Replica {
         entry
     }
 
-    /// Removes an entry from the list of records that may go, and adds a later one for the key if there is one.
+    /// Removes an entry from the reclaim queue, and reschedules its key if `later` is given.
     pub(crate) fn strike(&self, entry: &Bytes, later: Option<(&Key, u32)>) -> Result<Look, EngineError> {
         let later = later.map(|(key, at_s)| self.due.enter(self.partition, key.joined(), at_s));
         let later = later.map(|(row, value)| (row, Some(value)));
@@ -230,8 +227,7 @@ impl Replica {
         Ok(Look::Gone)
     }
 
-    /// Adds entries for rows that may have none to the list of records that may go. A row that cannot be read gets one
-    /// too: nobody knows yet what is in it.
+    /// Adds reclaim queue entries for rows that may have none. An unreadable row gets one too, since its content is unknown.
     pub(crate) fn enter_all(&self, rows: &[(Bytes, Bytes)]) -> Result<(), EngineError> {
         let nothing = Record::new();
         let entries = rows.iter().filter_map(|(row, shown)| match decode_record(shown) {
@@ -241,16 +237,16 @@ impl Replica {
         self.store.append_plain(entries.collect::<Vec<_>>()).map(drop)
     }
 
-    /// Notes that every record that needs an entry has one, and stores that.
+    /// Marks the reclaim queue as complete, in memory and on disk.
     pub(crate) fn all_entered(&self) -> Result<(), EngineError> {
         self.due.set_whole(true);
         self.store.append_plain(self.due.bookmark(self.partition, self.incarnation.get())).map(drop)
     }
 }
 
-/// What a home has found when it looked at an entry in the list of records that may go.
+/// The result of checking an entry of the reclaim queue.
 pub(crate) enum Look {
-    /// The entry is gone, with the record or without it.
+    /// The entry was removed, with or without its record.
     Gone,
     /// The record must stay for now, and so does the entry.
     Left,
@@ -258,7 +254,7 @@ pub(crate) enum Look {
     Expired {
         key: Key,
         expired_ms: u64,
-        /// Whether the record can go as it is once all homes have seen it.
+        /// Whether the record can be reclaimed as it is, once all homes have seen it.
         is_dead: bool,
     },
 }

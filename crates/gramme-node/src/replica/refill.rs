@@ -1,6 +1,6 @@
-//! The state of a home's copy, and how a refill changes it: [`crate::data_state`] has the rules. A copy that has lost
-//! something begins a new generation with a greater number, a new incarnation, an empty seen clock and no frontier. The
-//! copy keeps its rows, and merges them with what the other homes send.
+//! A replica's data state, and how a refill changes it; [`crate::data_state`] has the rules. After data loss, a replica starts a new
+//! generation with a higher number, a new incarnation, an empty seen clock and no frontier. It keeps its rows, and merges them with what
+//! the other homes send.
 //!
 //! Invariant: a new generation, its state and its empty seen clock are stored in one batch.
 
@@ -24,8 +24,7 @@ impl Replica {
         Generation { number: copy.generation, complete: copy.state_in(directory) == DataState::Complete }
     }
 
-    /// Whether all other homes have told this one, since the process started, what they remember of its copy, or have
-    /// had enough time to do so.
+    /// Whether all other homes have reported what they remember of this replica since the process started, or the wait has timed out.
     pub(crate) fn is_verified(
         &self,
         co_homes: impl FnOnce() -> Vec<NodeId>,
@@ -34,7 +33,7 @@ impl Replica {
         self.verification.borrow_mut().is_over(self.env.now(), co_homes, is_connected)
     }
 
-    /// Notes that another home has told this one what it remembers of this copy.
+    /// Records that another home has reported what it remembers of this replica.
     pub(crate) fn verified_by(&self, home: NodeId) {
         self.verification.borrow_mut().heard(home);
     }
@@ -44,7 +43,7 @@ impl Replica {
         self.copy.borrow().has_forgotten(remembered, |bases| self.reaches(bases))
     }
 
-    /// Whether this home still has to pull all data from other homes, because it is new or has lost something.
+    /// Whether this home still has to pull all data from other homes, because it is new or has lost data.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.copy.borrow().state != DataState::Complete
     }
@@ -65,8 +64,7 @@ impl Replica {
         if is_lost { self.begin_refill(0) } else { Ok(()) }
     }
 
-    /// Begins a refill because the copy has lost something. The new generation number is greater than the old one and
-    /// than `other`.
+    /// Starts a refill after data loss. The new generation number is greater than both the old one and `other`.
     pub(crate) fn begin_refill(&self, other: u64) -> Result<(), EngineError> {
         let state = if self.is_filling() { DataState::Filling } else { DataState::Refilling };
         self.begin_generation(state, other)?;
@@ -91,7 +89,7 @@ impl Replica {
         let removed = seen.into_iter().map(|incarnation| (self.seen_row_key(incarnation), None));
         let (key, row) = self.replica_row(incarnation, &copy);
         let frontier = rows::row(self.partition.0, KIND_FRONTIER, &[]);
-        // A copy that has lost something may have lost entries of this list too.
+        // The loss may have included entries of the reclaim queue.
         self.due.set_whole(false);
         self.store.change_plain(removed.chain([(key, Some(row)), (frontier, None)]))?;
         *self.seen.borrow_mut() = Seen::new();
@@ -124,8 +122,7 @@ impl Replica {
             now.pulled_from.remove(&home);
         }
         stored?;
-        // This home has pulled all data of the other home, so it has also got back whatever the other home remembers of
-        // this copy.
+        // Having pulled everything from the other home, this replica also has whatever that home remembers of it.
         self.verified_by(home);
         if copy.state == DataState::Complete {
             now.state = DataState::Complete;
@@ -134,9 +131,9 @@ impl Replica {
         Ok(())
     }
 
-    /// One step of a refill: handles one row after this home has merged the record that a member has of the key
-    /// (`theirs`). Removes the values that the member has overwritten or reclaimed. Adds the dots of the remaining
-    /// siblings to the seen clock, so that the other homes learn of these writes and pull them.
+    /// The purge step of a refill for one row, after a member's record of the key (`theirs`) has been merged. Removes the values that the
+    /// member has overwritten or reclaimed. Adds the dots of the remaining siblings to the seen clock, so that the other homes learn of
+    /// these writes and pull them.
     pub(crate) async fn settle(
         &self,
         row: &Bytes,

@@ -1,4 +1,4 @@
-//! What a coordinator sends of a write that it has stored.
+//! Builds what a coordinator sends to the other homes after storing a write.
 
 use crate::store::StoredRecord;
 use bytes::Bytes;
@@ -7,10 +7,10 @@ use gramme_core::collection::{Changes, Elements};
 use gramme_core::limits::COLLECTION_SENT_BYTES_MAX;
 use std::sync::Arc;
 
-/// What the other homes get of a write.
+/// A write in the form in which it is replicated.
 #[derive(Clone)]
 pub(crate) struct Sent {
-    /// The record. It has summaries in place of large collections, unless the write has made the first one.
+    /// The record, with summaries in place of large collections, unless this write created the first one.
     pub(crate) record: Bytes,
     /// The record on which this one is built, if it had one sibling.
     pub(crate) after: Option<Mark>,
@@ -35,7 +35,7 @@ impl Sent {
         Sent { record: stored.encoded.clone(), after, changes }
     }
 
-    /// Sends a record, whatever the other homes hold.
+    /// Sends the record without a delta, so that it does not depend on what the other homes hold.
     pub(crate) fn as_it_is(record: Bytes) -> Sent {
         Sent { record, after: None, changes: Bytes::new() }
     }

@@ -1,5 +1,5 @@
-//! Takes a record from another node in place of the one that this home has, without a join. That is right if the
-//! coordinator has built the new record on the very one that is here, which is nearly always so.
+//! The fast path of replication: overwrites the local record with one from another node, without a join. That is correct if the coordinator
+//! built the new record on exactly the local one, which is nearly always the case.
 
 use crate::memory::Pressure;
 use crate::replica::{Replica, Role};
@@ -11,8 +11,8 @@ use gramme_core::{Key, merkle};
 use std::rc::Rc;
 
 impl Replica {
-    /// Stores a record in place of this home's. `after` names the record on which its coordinator has built it. Returns the
-    /// batch that has it, or `None` if the two have to be joined ([`Replica::merge`]). Then nothing has changed.
+    /// Overwrites the local record. `after` is the mark of the record that the coordinator built on. Returns the batch, or `None`, without
+    /// changing anything, if the two have to be joined ([`Replica::merge`]).
     pub(crate) fn take_over(&self, key: &Key, encoded: &Bytes, after: Option<Mark>) -> Option<BatchId> {
         let row = self.row(key);
         let held = self.store.at_hand_to_change(&row)?;
@@ -27,7 +27,7 @@ impl Replica {
             }
             None => true,
         };
-        // If this node's own events in the record are news here, the home has lost something.
+        // If the record has dots of this home's incarnation that are unknown here, the home has lost data.
         let own = |record: &Glance<'_>| record.last_of(self.incarnation());
         let is_plain = follows
             && new.value.is_some()

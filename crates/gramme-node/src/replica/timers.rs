@@ -1,8 +1,9 @@
-//! The keys of a partition that expire soon, for the event `expired`. Only the primary has timers, and only while that event is wanted.
+//! Timers for the keys of a partition that expire soon, for the `expired` notification. Only the primary keeps them, and only while that
+//! event is enabled.
 //!
-//! The [list on disk](super::due) has an entry for each value that expires. The primary reads it a few seconds ahead. But an entry
-//! does not move when its value is extended, until [`crate::heal::reclaim`] gets to it, up to a minute later. So a key whose entry is
-//! too early gets a timer as soon as it is within that time of its expiry.
+//! The [reclaim queue](super::due) on disk has an entry for each expiring value, and the primary reads it a few seconds ahead. But when a
+//! TTL is extended, the entry does not move until [`crate::heal::reclaim`] reaches it, up to a minute later. So a key whose entry is too
+//! early gets a timer as soon as its expiry is within that lag.
 
 use crate::replica::Replica;
 use crate::store::Pages;
@@ -19,14 +20,14 @@ pub(super) struct Timers {
     by_key: BTreeMap<Key, u64>,
     by_time: BTreeSet<(u64, Key)>,
     capacity: usize,
-    /// The entries of values that expire up to this time have been read; 0 if the list must be read anew.
+    /// The queue has been read up to this expiry time; 0 if it must be reread.
     read_until_ms: u64,
-    /// The earliest time for which there was no room.
+    /// The earliest timer that was dropped for lack of capacity.
     dropped_ms: Option<u64>,
 }
 
 impl Timers {
-    /// A key keeps its earliest timer. If there are too many, the latest one goes.
+    /// A key keeps its earliest timer. Over capacity, the latest timer is dropped.
     fn set(&mut self, key: Key, at_ms: u64) {
         match self.by_key.get(&key) {
             Some(&earlier) if earlier <= at_ms => return,
@@ -50,7 +51,7 @@ impl Timers {
         Some(key)
     }
 
-    /// Returns the times of expiry whose entries should be read now, and counts them as read.
+    /// Returns the range of expiry times to read from the queue now, and marks it as read.
     fn next_to_read(&mut self, now_ms: u64) -> Option<(u64, u64)> {
         let has_room = self.by_time.len() <= self.capacity / 2;
         if self.dropped_ms.take_if(|at_ms| has_room && *at_ms <= now_ms + AHEAD_MS).is_some() {
@@ -63,7 +64,7 @@ impl Timers {
 }
 
 impl Replica {
-    /// Keeps up to so many timers from now on; with `None` it keeps none.
+    /// Enables up to `capacity` timers, or disables them with `None`.
     pub(crate) fn keep_timers(&self, capacity: Option<usize>) {
         let mut timers = self.timers.borrow_mut();
         if timers.is_some() != capacity.is_some() {
@@ -71,7 +72,7 @@ impl Replica {
         }
     }
 
-    /// Sets a timer, unless the list on disk will do so in time.
+    /// Sets a timer, unless the reclaim queue will supply it in time.
     pub(crate) fn set_timer(&self, key: &Key, at_ms: u64) {
         if let Some(timers) = &mut *self.timers.borrow_mut()
             && at_ms <= self.env.time_ms() + self.entry_lag_ms()
@@ -81,7 +82,7 @@ impl Replica {
         }
     }
 
-    /// Called for each change of a row. `has_entry` says whether the list gets an entry for its new time of expiry.
+    /// Called for each change of a row. `has_entry` is whether the reclaim queue gets an entry for the new expiry time.
     pub(super) fn watch_expiry(
         &self,
         row: &Bytes,
@@ -98,12 +99,12 @@ impl Replica {
         }
     }
 
-    /// Takes the next key whose timer has run out.
+    /// Pops the next key whose timer has fired.
     pub(crate) fn pop_timer(&self, now_ms: u64) -> Option<Key> {
         self.timers.borrow_mut().as_mut()?.pop_due(now_ms)
     }
 
-    /// Sets the timers of the next seconds from the list on disk, if they are not set yet.
+    /// Loads the timers for the next few seconds from the reclaim queue, unless they are already set.
     pub(crate) async fn load_timers(&self) {
         let now_ms = self.env.time_ms();
         let next = self.timers.borrow_mut().as_mut().and_then(|timers| timers.next_to_read(now_ms));
@@ -149,7 +150,7 @@ impl Replica {
     }
 }
 
-/// How far ahead the list is read.
+/// How far ahead the reclaim queue is read.
 const AHEAD_MS: u64 = 4000;
 
 #[cfg(test)]

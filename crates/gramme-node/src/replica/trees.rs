@@ -1,8 +1,7 @@
-//! The hash trees of a shard's home partitions. When a record changes, its partition's tree is updated in memory in the
-//! same step. [`crate::heal::trees`] builds, compares and checkpoints them.
+//! The Merkle trees of a shard's home partitions. A tree is updated in memory together with each record. [`crate::heal::trees`] builds,
+//! compares and checkpoints them.
 //!
-//! Invariant: a tree is the sum of the hashes ([`merkle::Item`]) of all records of its partition, in their latest
-//! state, also if that is not yet durable.
+//! Invariant: a tree is the sum of the hashes ([`merkle::Item`]) of all records of its partition in their latest state, durable or not.
 
 use crate::env::Env;
 use crate::replica::watched::{Audited, Watched};
@@ -15,15 +14,14 @@ use gramme_storage::EngineError;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// The trees of one shard; see the module.
+/// The Merkle trees of one shard.
 #[derive(Default)]
 pub(crate) struct Trees {
     partitions: RefCell<BTreeMap<PartitionId, Watched>>,
 }
 
 impl Trees {
-    /// Begins to keep the hash tree of a home partition. Starts with the tree from the stored checkpoint, if that is
-    /// still valid.
+    /// Starts maintaining the Merkle tree of a home partition, from the stored checkpoint if that is still valid.
     pub(crate) async fn watch(&self, env: &Env, partition: PartitionId) -> Result<(), EngineError> {
         let row = rows::row(partition.0, KIND_TREE, &[]);
         let stored = env.engine().get(&row).await?.unwrap_or_default();
@@ -37,9 +35,8 @@ impl Trees {
         self.partitions.borrow_mut().remove(&partition);
     }
 
-    /// Updates the tree for a record that is about to change in the batch being filled. If that makes the partition's
-    /// stored checkpoint invalid, returns the checkpoint's row with an empty value. The caller must add this row to the
-    /// same batch.
+    /// Updates the tree for a record that is about to change in the current batch. If that invalidates the stored checkpoint, returns the
+    /// checkpoint's row with an empty value, which the caller must add to the same batch.
     pub(crate) fn changed(
         &self,
         partition: PartitionId,
@@ -73,7 +70,7 @@ impl Trees {
         (rows::row(partition.0, KIND_TREE, &[]), Bytes::new())
     }
 
-    /// Calls `look` with the state of a partition's tree. `None` if the shard keeps no tree of the partition.
+    /// Calls `f` with the state of a partition's tree. `None` if the shard keeps no tree for the partition.
     pub(crate) fn with<T>(&self, partition: PartitionId, look: impl FnOnce(&mut Watched) -> T) -> Option<T> {
         self.partitions.borrow_mut().get_mut(&partition).map(look)
     }
@@ -83,7 +80,7 @@ impl Trees {
         self.with(partition, |watched| watched.audits.get(&peer).copied()).flatten().unwrap_or_default()
     }
 
-    /// Calls `look` with the tree of a partition, if it has been built.
+    /// Calls `f` with the tree of a partition, if it has been built.
     pub(crate) fn tree<T>(&self, partition: PartitionId, look: impl FnOnce(&Tree) -> T) -> Option<T> {
         self.with(partition, |watched| watched.tree().map(look)).flatten()
     }
@@ -103,9 +100,8 @@ impl Trees {
         (merkle::DEPTH_MIN..=wanted).rev().find(fits).unwrap_or(merkle::DEPTH_MIN)
     }
 
-    /// Returns checkpoint rows of trees whose stored checkpoint is out of date, at most `rows_max`. Skips partitions
-    /// with recent changes, unless `even_busy` is set. The caller must add the rows to the batch being filled at once:
-    /// the trees already count them as stored.
+    /// Returns up to `rows_max` checkpoint rows for trees whose stored checkpoint is out of date. Skips recently changed partitions, unless
+    /// `even_busy` is set. The caller must add the rows to the current batch immediately, because the trees already count them as stored.
     pub(crate) fn checkpoints(&self, even_busy: bool, rows_max: usize) -> Vec<(Bytes, Bytes)> {
         let mut partitions = self.partitions.borrow_mut();
         let due = partitions.iter_mut().filter_map(|(partition, watched)| {

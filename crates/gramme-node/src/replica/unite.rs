@@ -1,4 +1,4 @@
-//! The write with which a home unites the siblings of a collection: see [`crate::heal::unite`].
+//! The write with which a home merges the siblings of a collection: see [`crate::heal::unite`].
 
 use super::Replica;
 use super::put::Minted;
@@ -16,7 +16,7 @@ impl Replica {
         let local = self.rid_of_void(&row, local).await.map_err(|cause| self.refusal(cause))?;
         let dot = self.next_dot();
         let Some(united) = collection::united(local.record(), dot) else { return Ok(None) };
-        // An import knows its keys by the first half of the request id.
+        // An import recognises its keys by the first half of the request id, so that half is kept.
         let request = RequestId(united.request.0 ^ request.0 >> 64);
         let saw = Context::of(local.record(), None);
         let record = local.record().put(&saw, Sibling { request, author: self.node, ..united });

@@ -8,7 +8,7 @@ use gramme_core::collection::{self, Edit, Edits, To, Unchanged};
 use gramme_core::{Content, Context, Record, RequestId, Sibling, Stamp, counter, hyperloglog};
 use gramme_wire::{Op, Put, Reason};
 
-/// A write between its checks and the store.
+/// A write that has passed its checks, but is not stored yet.
 pub(super) struct PendingWrite<'w> {
     pub(super) put: &'w Put,
     pub(super) stored: &'w Record,
@@ -75,7 +75,7 @@ impl PendingWrite<'_> {
         check_size(edits, &self.sibling, self.settings)
     }
 
-    /// `as_string` updates what the key keeps from its time as a counter or a collection.
+    /// `as_string` updates the metadata left from when the key was a counter or a collection.
     fn update_hyperloglog(
         &mut self,
         sets_ttl: bool,
@@ -156,7 +156,7 @@ impl PendingWrite<'_> {
 
 /// Refuses an element that is larger than a value may be, and a collection that has grown too large.
 fn check_size(edits: &Edits, sibling: &Sibling, settings: &BucketSettings) -> Result<(), Reason> {
-    // The siblings of a collection may be too large together. Then clients must be able to remove elements.
+    // Merged siblings can exceed the size limit, and clients must then still be able to remove elements.
     let only_removes = edits.only_remove();
     let bytes_of = |edit: &Edit| match &edit.to {
         To::Value(value) => edit.name.len().max(value.len()),
