@@ -1,6 +1,6 @@
-//! The random walk finds every planted fault of the versioning rules within a stated number of walks.
+//! Checks that the random walk finds every planted fault of the versioning rules within a stated number of walks.
 //!
-//! A planted fault is one for the whole process, so this file has a single test.
+//! A planted fault is active in the whole process, so this file has a single test.
 #![cfg(planted)]
 
 use gramme_core::closed::agreed;
@@ -14,10 +14,10 @@ use gramme_sim::model::{Options, campaign};
 const STEPS: usize = 160;
 
 const PLAIN: Options = Options { silent_loss: false, calm: false, counts: false, sets: false };
-/// A key is also lost in silence.
+/// One key is also lost silently.
 const SILENT: Options = Options { silent_loss: true, calm: false, counts: false, sets: false };
 const CALM: Options = Options { silent_loss: false, calm: true, counts: false, sets: false };
-/// Clients add to numbers.
+/// Clients add to counters.
 const COUNTS: Options = Options { counts: true, ..PLAIN };
 const CALM_COUNTS: Options = Options { counts: true, ..CALM };
 /// Clients change sets.
@@ -25,8 +25,7 @@ const SETS: Options = Options { sets: true, ..PLAIN };
 
 #[test]
 fn every_planted_fault_is_found_within_its_budget() {
-    // The fault, the kind of walk, and the walks within which it must be found: about ten times the mean number that it
-    // takes.
+    // The fault, the kind of walk, and the number of walks within which it must be found: about ten times the mean.
     let budgets = [
         (Bug::PerKeyCounter, PLAIN, 50),
         (Bug::IncarnationReused, PLAIN, 20),
@@ -59,7 +58,7 @@ fn every_planted_fault_is_found_within_its_budget() {
         (Bug::RemovalForgotten, SETS, 100),
         (Bug::RunsForgottenEarly, CALM_COUNTS, 600),
     ];
-    // The same walks without a fault are clean, so it is the fault that is found.
+    // The same walks pass without a fault, so a violation is due to the fault.
     let counted = |seed: u64, runs: u64, options: Options| campaign(seed, runs, STEPS, options).violations();
     for options in [PLAIN, SILENT, CALM, COUNTS, CALM_COUNTS, SETS] {
         let longest = budgets.iter().filter(|it| it.1 == options).map(|it| it.2).max().unwrap_or(0);
@@ -72,9 +71,8 @@ fn every_planted_fault_is_found_within_its_budget() {
     the_faults_that_no_walk_shows_fail_a_case_each();
 }
 
-/// Another rule covers for these wherever a walk goes: the strict form is kept on argument, and each fault is
-/// shown the case that the argument is about. The same cases hold without a fault in the tests of
-/// `gramme-core` and of the walk's world.
+/// In every walk, another rule masks these faults. The strict form of their rules rests on an argument, so each fault is tested with the
+/// case from that argument. The tests of `gramme-core` and of the walk's world check the same cases without a fault.
 fn the_faults_that_no_walk_shows_fail_a_case_each() {
     let value_at = |incarnation: u64, n: u64| {
         let content = Content::Value(Default::default());
@@ -92,12 +90,12 @@ fn the_faults_that_no_walk_shows_fail_a_case_each() {
         Record::new().put(&Context::blind(), sibling)
     };
     let of = |bases: &[(u64, u64)]| Frontier::from_bases(bases.iter().map(|&(i, n)| (Incarnation(i), n)));
-    // The sender had come as far in the dot's own life, and not in another: it may have missed the delete.
+    // The sender's frontier is as far in the dot's incarnation, but not in another: it may have missed the delete.
     let stamp_per_dot = || {
         let late = value_at(1, 1);
         admit(&Record::new(), &late, &of(&[(1, 1), (2, 1)]), &of(&[(1, 1)]), 0) == Arrival::Stale
     };
-    // A receiver that claimed the refused dot would tell the one home that still shows it to drop it.
+    // A receiver that claimed the refused dot would make the one home that still has it drop it.
     let stale_dots_kept = || {
         let mixed = value_at(1, 1).join(&value_at(3, 1));
         match admit(&Record::new(), &mixed, &of(&[(1, 1)]), &Frontier::none(), 0) {
@@ -105,7 +103,7 @@ fn the_faults_that_no_walk_shows_fail_a_case_each() {
             Arrival::Stale => false,
         }
     };
-    // What only a hint holder has seen may be half of an acknowledged write.
+    // A write that only a hint holder has seen may be one of the two copies of an acknowledged write.
     let close_without_hints = || {
         let row = |n| SeenRow::from_runs([(0, n)]);
         agreed(&[row(1), row(1)], &[row(2)]).is_none()

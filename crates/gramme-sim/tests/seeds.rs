@@ -1,5 +1,5 @@
-//! A few runs of the real nodes in every build. The gate runs hundreds, all scenarios and all kept failures, with an optimised
-//! simulator; the campaign runs thousands.
+//! A few runs of the real nodes, in every build. With an optimised simulator, the gate runs hundreds, plus all scenarios and all saved
+//! failures; the campaign runs thousands.
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 

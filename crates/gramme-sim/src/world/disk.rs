@@ -1,17 +1,17 @@
 //! The disk of one host: its durable rows, and a queue of batches that are not yet durable.
 //!
-//! The disk does everything bad that [`gramme_storage::Engine`] permits. A batch is durable only when its sync has
-//! ended. After a crash a random prefix of the waiting batches survives, each batch whole or not at all, and another
-//! prefix for each partition. Reads may or may not see waiting batches. After a failed sync, waiting batches may or
-//! may not survive, and the store takes no more writes. A full disk takes only as many bytes as its users free. Reads can
-//! fail. The disk can also break that contract: rows
-//! can be damaged, which a read notices, or disappear without a trace, and a lying disk loses synced rows when the
-//! power fails.
+//! The disk misbehaves in every way that [`gramme_storage::Engine`] permits. A batch is durable only when its sync has completed. After a
+//! crash, a random prefix of each partition's waiting batches survives, each batch entirely or not at all. Reads may or may not see waiting
+//! batches. After a failed sync, waiting batches may or may not survive, and the store accepts no more writes. A full disk accepts only as
+//! many bytes as its users free. Reads can fail.
 //!
-//! In some runs the rows are in a log too, as with `storage.engine = "log"`. There a crash tears the files, and what the log
-//! finds in them afterwards survives.
+//! The disk can also break that contract: rows can be damaged, which a read notices, or disappear silently, and a lying disk loses synced
+//! rows when the power fails.
 //!
-//! The disk has no clock: [`crate::world::engine`] and [`crate::world`] decide when a sync ends.
+//! In some runs the rows are also in a log, as with `storage.engine = "log"`. A crash then tears the log's files, and whatever the log
+//! recovers from them survives.
+//!
+//! The disk has no clock: [`crate::world::engine`] and [`crate::world`] decide when a sync completes.
 
 mod crash;
 mod harm;
@@ -38,7 +38,7 @@ pub struct DiskProfile {
     pub read_us: u64,
     /// Whether reads see batches that are not durable yet.
     pub reads_see_waiting: bool,
-    /// Whether the rows are also in a log (`storage.engine = "log"`), which decides what a crash leaves of them.
+    /// Whether the rows are also in a log (`storage.engine = "log"`), which decides what survives a crash.
     #[serde(default)]
     pub is_log: bool,
     /// Whether the engine knows without a read that a row is absent, as `log` does from its index.
@@ -51,14 +51,14 @@ pub struct DiskProfile {
 pub struct Condition {
     /// The factor by which reads and syncs take longer than usual.
     pub slow: u32,
-    /// How many reads of a thousand fail.
+    /// How many reads per thousand fail.
     pub read_errors_permille: u32,
     pub next_sync_fails: bool,
-    /// How many bytes more than now the rows may take, if the disk is full.
+    /// The remaining space in bytes, if the disk is full.
     pub room: Option<i64>,
-    /// How many commits of a thousand are refused because the disk is busy.
+    /// How many commits per thousand are refused because the disk is busy.
     pub busy_permille: u32,
-    /// Whether the disk stalls, so that no sync and no read ends.
+    /// Whether the disk is stalled, so that no sync or read completes.
     pub stalled: bool,
     /// Whether every write fails.
     pub read_only: bool,
@@ -159,18 +159,18 @@ impl Disk {
         Ok(self.begin_sync())
     }
 
-    /// Fills the disk, or makes room on it. A full disk may have a reserve left.
+    /// Fills the disk, or frees space on it. A full disk may have a reserve left.
     pub fn fill(&mut self, full: bool) {
         let reserve = self.coins.pick(&[0, SHORT_BYTES / 10, SHORT_BYTES - 1]);
         self.condition.room = full.then_some(reserve);
     }
 
-    /// Whether callers should write only what makes room.
+    /// Whether callers should write only what frees space.
     pub fn is_short_of_room(&self) -> bool {
         self.condition.room.is_some_and(|room| room < SHORT_BYTES)
     }
 
-    /// Returns how many bytes more the rows take after a batch.
+    /// Returns by how many bytes a batch grows the rows.
     fn growth(&self, batch: &Batch) -> i64 {
         let held = |key: &Bytes| self.rows.get(key).map_or(0, |value| (key.len() + value.len()) as i64);
         let of = |change: &Change| match change {
@@ -278,8 +278,8 @@ impl Disk {
         Ok(page)
     }
 
-    /// Returns how long the next read takes, in nanoseconds, or `None` if it takes no time. Also returns whether the
-    /// read shows the state at its beginning rather than at its end.
+    /// Returns how long the next read takes, in nanoseconds, or `None` if it takes no time. Also returns whether the read sees the state at
+    /// its start rather than at its end.
     pub fn read_wait(&mut self) -> (Option<u64>, bool) {
         if self.condition.stalled {
             self.bite("fault: stall");
@@ -308,7 +308,7 @@ impl Disk {
         self.waiting.is_empty()
     }
 
-    /// Returns the figures that an engine reports.
+    /// Returns the statistics that an engine reports.
     pub fn stats(&self) -> Stats {
         let stored = self.rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
         Stats { stored_bytes: stored, ..self.stats }
@@ -377,9 +377,9 @@ impl Disk {
     }
 }
 
-/// A full disk takes everything again once it has room for this many bytes.
+/// A full disk accepts all writes again once this many bytes are free.
 const SHORT_BYTES: i64 = 2000;
-/// After how many syncs of a thousand the cleaner of a log takes a step.
+/// After how many syncs per thousand the log takes a compaction step.
 const CLEANS_PERMILLE: u32 = 300;
 /// The time after which a sync or a read of a stalled disk tries again.
 const STALL_NS: u64 = 250_000_000;

@@ -1,5 +1,5 @@
-//! [`SimEngine`]: the storage trait over a simulated [`Disk`](crate::world::disk::Disk), from one start of a host to its end.
-//! After that end it refuses every call, and changes nothing.
+//! [`SimEngine`] implements the storage trait over a simulated [`Disk`](crate::world::disk::Disk), for the lifetime of one process. After
+//! the process has stopped, it refuses every call and changes nothing.
 
 use crate::world::World;
 use crate::world::executor::Owner;

@@ -1,5 +1,5 @@
-//! [`SimEnv`]: the world as one shard of a node sees it, from one start of its host to the end. After that end every
-//! call does nothing, so that tasks which are being dropped can do no harm.
+//! [`SimEnv`] is the world as one shard of a node sees it, for the lifetime of one process. After the process has stopped, every call does
+//! nothing, so that tasks which are being dropped have no effects.
 
 use crate::harness::coverage;
 use crate::world::armed;
@@ -67,8 +67,7 @@ impl Runtime for SimEnv {
     fn sleep_until(&self, at: Mono) -> Task {
         let (world, host) = (self.world.clone(), self.host);
         Box::pin(async move {
-            // Checks the clock again after each sleep, because it may have been slowed down or have stood still
-            // meanwhile.
+            // Check the clock again after each sleep, because it may have been slowed or paused meanwhile.
             loop {
                 let clock = world.hosts.borrow()[host].clock;
                 Sleep::until(world.clone(), clock.when(at.0)).await;
@@ -116,7 +115,7 @@ impl Runtime for SimEnv {
         }
     }
 
-    /// The thread shares nothing with the world but a channel, and its shard blocks until it sends on that.
+    /// The thread shares only a channel with the world, and its shard blocks until the thread sends on it.
     fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>) {
         armed::exempt(|| std::thread::Builder::new().spawn(work)).expect("the system has a thread to spare");
     }

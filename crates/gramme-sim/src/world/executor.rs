@@ -4,8 +4,8 @@
 //! Invariant: a task is on the ready list at most once. The order of polls follows from the seed and the order of
 //! wake-ups alone, and never from an address in memory.
 //!
-//! The executor does not know nodes. Each task has an [`Owner`]; the world decides which owners are frozen, and whose
-//! tasks it takes away. The caller drops such tasks, never while a borrow is held.
+//! The executor knows nothing of nodes. Each task has an [`Owner`]; the world decides which owners are frozen, and whose tasks are removed.
+//! The caller drops such tasks, never while a borrow is held.
 
 use crate::world::rng::Rng;
 use std::cell::{Cell, RefCell};

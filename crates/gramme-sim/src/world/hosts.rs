@@ -1,4 +1,4 @@
-//! The hosts of a world: how they start, stop, freeze and go on, and their clocks and disks.
+//! The hosts of a world: how they start, stop, freeze and resume, and their clocks and disks.
 
 use super::{Shard, World, name};
 use crate::world::clock::HostClock;
@@ -14,7 +14,7 @@ impl World {
         hosts[host].up.then_some(hosts[host].boot)
     }
 
-    /// Whether the node on a host has said that its store takes no further writes.
+    /// Whether the node on a host has reported that its store accepts no more writes.
     pub fn is_broken(&self, host: usize) -> bool {
         self.hosts.borrow()[host].broken
     }
@@ -40,7 +40,7 @@ impl World {
                 .collect();
             boot
         };
-        self.note("start", host as u64, boot.into(), || format!("{} lives its life {boot}", name(host)));
+        self.note("start", host as u64, boot.into(), || format!("{} starts, boot {boot}", name(host)));
         boot
     }
 

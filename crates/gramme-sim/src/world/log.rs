@@ -53,7 +53,7 @@ impl Log {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    /// Counts `many` more events of this name.
+    /// Counts `count` more events of this name.
     pub fn count_many(&mut self, what: &'static str, many: u64) {
         *self.counts.entry(what).or_default() += many;
     }

@@ -1,12 +1,12 @@
 //! The network between hosts. It decides what happens to each frame, and which connections each host believes to be
 //! open.
 //!
-//! It is worse than TCP: frames of one connection are lost, doubled and reordered, and a cut link gives no error. Each
-//! side has its own *view* of a connection, and after a cut or a crash the two views may differ for seconds. Three
-//! properties of real connections hold: each connection has a new number, a receiver gets nothing from a connection
-//! that it has given up, and a new connection ends the old one.
+//! It is worse than TCP: frames of one connection are lost, duplicated and reordered, and a partitioned link gives no error. Each side has
+//! its own *view* of a connection, and after a network partition or a crash the two views may differ for seconds. Three properties of real
+//! connections hold: each connection has a new number, a receiver gets nothing from a connection that it has closed, and a new connection
+//! ends the old one.
 //!
-//! This module only decides what happens and when; [`crate::world`] carries it out.
+//! This module only decides what happens and when; [`crate::world`] applies it.
 
 use crate::world::rng::Rng;
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ pub struct NetProfile {
     pub base_us: u64,
     /// The mean of the random latency on top of that, in microseconds.
     pub jitter_us: u64,
-    /// How many frames of a thousand are late by up to `STRAGGLER_US`.
+    /// How many frames per thousand are stragglers, late by up to `STRAGGLER_US`.
     pub straggler_permille: u32,
     /// Whether the peers of a killed process get all its frames before they notice its end, as over TCP.
     #[serde(default)]
@@ -26,7 +26,7 @@ pub struct NetProfile {
 }
 
 impl NetProfile {
-    /// Returns the longest latency of a frame that is no straggler, in microseconds.
+    /// Returns the maximum latency of a frame that is not a straggler, in microseconds.
     pub fn latency_max_us(&self) -> u64 {
         self.base_us + 4 * self.jitter_us.max(1)
     }
@@ -35,15 +35,15 @@ impl NetProfile {
 /// The faults of the whole network that are in effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Weather {
-    /// How many frames of a thousand are lost.
+    /// How many frames per thousand are lost.
     pub loss_permille: u32,
-    /// How many frames of a thousand arrive twice.
+    /// How many frames per thousand arrive twice.
     pub duplicate_permille: u32,
-    /// How many frames of a thousand are held back.
+    /// How many frames per thousand are delayed.
     pub held_permille: u32,
-    /// The longest time for which a frame is held back, in milliseconds.
+    /// The longest delay, in milliseconds.
     pub held_ms: u64,
-    /// How many frames of a thousand find the sender's queue full.
+    /// How many frames per thousand find the sender's queue full.
     pub refused_permille: u32,
     /// How many times the usual latency is added to every frame.
     pub slower_by: u32,
@@ -75,7 +75,7 @@ pub enum Later {
     Dial(usize, usize),
 }
 
-/// A message from the network to a host, without delay.
+/// A change of a connection, which a host learns of at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
     /// `host` has a connection to `peer`.
@@ -89,7 +89,7 @@ pub enum Told {
 /// What the world must do after a decision of the network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consequences {
-    /// The messages to hosts, in order.
+    /// The changes to report to hosts, in order.
     pub told: Vec<Told>,
     /// The events to schedule, each with its delay in nanoseconds.
     pub later: Vec<(u64, Later)>,
@@ -168,8 +168,8 @@ impl Net {
         Some((pair.number, arrivals))
     }
 
-    /// Returns whether the receiver gets a frame that has arrived. If the receiver has given up the connection, the
-    /// sender is told later that the connection has ended.
+    /// Returns whether the receiver gets a frame that has arrived. If the receiver has closed the connection, the sender is notified later
+    /// that it has ended.
     pub fn arrive(&mut self, flight: Flight) -> (bool, Consequences) {
         let Flight { from, to, connection } = flight;
         let mut consequences = Consequences::default();
@@ -271,7 +271,7 @@ impl Net {
     /// Makes a host that has just started connect to every other host.
     pub fn started(&mut self, host: usize) -> Consequences {
         let mut consequences = Consequences::default();
-        // Refuses nobody at first, because a restarted process has yet to learn which peers it must refuse.
+        // Refuse nobody at first, because a restarted process has yet to learn which peers it must refuse.
         for peer in 0..self.hosts {
             self.shut[host * self.hosts + peer] = false;
         }
@@ -317,19 +317,19 @@ impl Net {
         consequences
     }
 
-    /// Ends a cut.
+    /// Ends the network partition of one link.
     pub fn mend(&mut self, from: usize, to: usize) {
         self.cut[from * self.hosts + to] = false;
     }
 
-    /// Ends every cut, and all other faults of the network.
+    /// Ends every network partition, and all other network faults.
     pub fn mend_all(&mut self) {
         self.cut.fill(false);
         self.slow.fill(1);
         self.weather = Weather::default();
     }
 
-    /// Lets no further frame be late.
+    /// Stops generating stragglers.
     pub fn end_stragglers(&mut self) {
         self.profile.straggler_permille = 0;
     }
@@ -348,7 +348,7 @@ impl Net {
         self.slow[host] = factor.max(1);
     }
 
-    /// Draws the latency from one host to another, in nanoseconds.
+    /// Returns a random latency from one host to another, in nanoseconds.
     pub fn delay(&mut self, from: usize, to: usize) -> u64 {
         let mut us = self.profile.base_us + self.rng.spread(self.profile.jitter_us.max(1));
         if self.rng.chance(self.profile.straggler_permille) {
@@ -389,7 +389,7 @@ impl Net {
         a.min(b) * self.hosts + a.max(b)
     }
 
-    /// Draws how long a host waits for a silent peer before it gives up the connection, in nanoseconds.
+    /// Returns a random time that a host waits for a silent peer before it closes the connection, in nanoseconds.
     fn silence(&mut self) -> u64 {
         self.rng.between(200_000_000, 4_000_000_000)
     }
@@ -400,7 +400,7 @@ fn side(host: usize, peer: usize) -> usize {
     usize::from(host > peer)
 }
 
-/// The most by which a straggler is late, in microseconds. It is longer than most deadlines.
+/// The maximum delay of a straggler, in microseconds. It is longer than most deadlines.
 const STRAGGLER_US: u64 = 700_000;
 
 #[cfg(test)]
@@ -439,7 +439,7 @@ mod tests {
     fn what_arrives_on_a_connection_that_the_receiver_gave_up_is_refused() {
         let mut net = net();
         net.dial(0, 1, true);
-        let (connection, _) = net.send(0, 1).expect("it stands");
+        let (connection, _) = net.send(0, 1).expect("the connection is open");
         assert_eq!(net.notice(1, 0, connection).told, [Told::Down(1, 0)]);
         let (delivered, consequences) = net.arrive(Flight { from: 0, to: 1, connection });
         assert!(!delivered);
@@ -451,10 +451,10 @@ mod tests {
     fn a_new_connection_ends_the_old_one_and_has_a_new_number() {
         let mut net = net();
         net.dial(0, 1, true);
-        let (old, _) = net.send(0, 1).expect("it stands");
+        let (old, _) = net.send(0, 1).expect("the connection is open");
         net.stopped(1, true);
         assert_eq!(net.dial(0, 1, true).told, [Told::Down(0, 1), Told::Up(0, 1), Told::Up(1, 0)]);
-        let (new, _) = net.send(0, 1).expect("it stands");
+        let (new, _) = net.send(0, 1).expect("the connection is open");
         assert_ne!(old, new);
         assert!(!net.arrive(Flight { from: 0, to: 1, connection: old }).0);
     }

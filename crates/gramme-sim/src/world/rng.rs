@@ -1,5 +1,5 @@
-//! Random numbers from a seed, in separate streams. So if one fault is removed from a plan, the random choices of
-//! other streams stay the same.
+//! Random numbers from a seed, in separate streams, so that removing one fault from a plan does not change the random choices of other
+//! streams.
 //!
 //! The generator is SplitMix64: small, fast, and the same on every machine. It is for simulation only.
 
@@ -37,8 +37,8 @@ impl Rng {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// Returns true in `permille` of a thousand cases. It draws a number even for 0 and 1000, so that a changed
-    /// likelihood does not shift later draws.
+    /// Returns true with a probability of `permille` / 1000. It draws a number even for 0 and 1000, so that a changed probability does not
+    /// shift later draws.
     pub fn chance(&mut self, permille: u32) -> bool {
         self.below(1000) < u64::from(permille)
     }

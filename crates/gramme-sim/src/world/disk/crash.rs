@@ -1,4 +1,4 @@
-//! What a crash leaves of the batches that were on their way to a disk.
+//! Decides which of a disk's unsynced batches survive a crash.
 
 use super::{Answer, Disk, partition_of};
 use bytes::Bytes;
@@ -7,9 +7,9 @@ use gramme_storage::{Batch, LOSS_ROW};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Disk {
-    /// Stops the host. Chance decides which of the waiting batches had reached the disk. Returns the channels of the
-    /// waiting commits, which the caller must drop outside every borrow.
-    #[must_use = "drop the waiting answers outside every borrow"]
+    /// Stops the host, and randomly decides which of the waiting batches had reached the disk. Returns the channels of the waiting commits,
+    /// which the caller must drop while it holds no borrow.
+    #[must_use = "drop the senders while no borrow is held"]
     pub fn crash(&mut self, power_fails: bool) -> Vec<Answer> {
         if let Some(log) = self.log.take() {
             return self.crash_with(log, power_fails);
@@ -33,8 +33,8 @@ impl Disk {
         dropped
     }
 
-    /// Stops a host whose rows are in a log. Of the batches in the current sync all survive or none, and no others. After a
-    /// failed sync the log still shows them, until the power fails.
+    /// Stops a host whose rows are in a log. Either all batches of the current sync survive or none, and no others do. After a failed sync
+    /// the log still has them, until the power fails.
     fn crash_with(&mut self, mut log: BrittleLog, power_fails: bool) -> Vec<Answer> {
         let not_synced = self.not_synced.take();
         let count = not_synced.unwrap_or(self.syncing);
@@ -70,8 +70,8 @@ impl Disk {
                 .all(|key| found.contains_key(key) || self.rotten.contains(key) || !is_sound(key))
     }
 
-    /// Takes over what a log has found of the rows whose keys were garbled: an older state, or nothing. Then the log must have
-    /// told of the loss.
+    /// Adopts what the log recovered for the rows whose keys were garbled: an older state, or nothing. The log must then have reported the
+    /// loss.
     fn lose_garbled(&mut self, found: &BTreeMap<Bytes, Bytes>, damaged: &BTreeSet<Bytes>) {
         let told = found.get(&LOSS_ROW[..]);
         for key in std::mem::take(&mut self.garbled) {
@@ -79,7 +79,7 @@ impl Disk {
             if left == self.rows.get(&key) || damaged.contains(&key) {
                 continue;
             }
-            assert!(told.is_some(), "the log has lost a row and does not tell");
+            assert!(told.is_some(), "the log has lost a row without reporting it");
             self.bite("fault: lost key");
             self.rotten.remove(&key);
             match left {

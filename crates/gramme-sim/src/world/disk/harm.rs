@@ -1,4 +1,4 @@
-//! What damages a disk, loses its rows, or replaces them.
+//! Faults that damage, lose or replace the rows of a disk.
 
 use super::Disk;
 use bytes::Bytes;
@@ -30,8 +30,7 @@ impl Disk {
         took
     }
 
-    /// Damages one random row that `is_meant` accepts, or deletes it without a trace. Returns `false` if there is no
-    /// such row.
+    /// Damages one random row that `is_eligible` accepts, or deletes it silently. Returns `false` if there is no such row.
     pub fn harm(&mut self, silently: bool, is_meant: impl Fn(&[u8]) -> bool) -> bool {
         let meant: Vec<Bytes> = self.rows.keys().filter(|key| is_meant(key)).cloned().collect();
         if meant.is_empty() {
@@ -44,8 +43,8 @@ impl Disk {
                 self.write_log_anew();
             }
         } else {
-            // After a failed sync the log may not show this row any more. If the key is garbled and the value too, the next start
-            // loses other rows with this one.
+            // After a failed sync, the log may no longer have this row. If both the key and the value are garbled, the next start loses
+            // other rows along with this one.
             let may_flip = self.not_synced.is_none() && !self.garbled.contains(&key);
             if let Some(log) = self.log.as_mut().filter(|_| may_flip) {
                 log.flip(&key, self.coins.chance(500));
@@ -55,8 +54,8 @@ impl Disk {
         true
     }
 
-    /// Garbles the key of a row in the log, in half of all cases where that is possible. The next start then loses the row, and
-    /// the log tells of it.
+    /// Garbles the key of a row in the log, in half of the cases where that is possible. The next start then loses the row, and the log
+    /// reports it.
     fn garble_key(&mut self, key: &Bytes) -> bool {
         let log = self.log.as_mut().filter(|_| self.not_synced.is_none() && !self.rotten.contains(key));
         let is_garbled = log.is_some_and(|log| self.coins.chance(500) && log.garble_key(key));
@@ -72,7 +71,7 @@ impl Disk {
         self.write_log_anew();
     }
 
-    /// Writes the log anew, after the rows were changed from outside.
+    /// Rewrites the log after the rows were changed from outside.
     fn write_log_anew(&mut self) {
         self.garbled.clear();
         if let Some(log) = &mut self.log {

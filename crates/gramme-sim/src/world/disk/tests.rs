@@ -1,4 +1,4 @@
-//! A disk with a few batches.
+//! Tests of the simulated disk.
 
 use super::*;
 use gramme_storage::LOSS_ROW;
@@ -24,7 +24,7 @@ fn batch(partition: u8, n: u8) -> Batch {
 
 fn append(disk: &mut Disk, batch: Batch) -> oneshot::Receiver<Result<(), EngineError>> {
     let (answer, asked) = oneshot::channel();
-    disk.append(batch, answer).expect("a sound disk takes it");
+    disk.append(batch, answer).expect("a healthy disk accepts it");
     asked
 }
 
@@ -105,7 +105,7 @@ fn a_full_disk_takes_what_its_users_make_room_for() {
     drop(append(&mut disk, other));
 }
 
-/// The restarted process sees the last group in memory, and the disk lacks it.
+/// The restarted process sees the last group in memory, although it is not on disk.
 #[test]
 fn a_log_outlives_a_failed_sync_a_restart_and_a_power_cut() {
     let profile = DiskProfile { is_log: true, ..disk(1).profile };
