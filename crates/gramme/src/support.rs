@@ -1,4 +1,4 @@
-//! What all commands share: errors, output, progress, and finding the nodes.
+//! Code that all commands share: errors, output, progress, and finding the nodes.
 
 pub(crate) mod clock;
 pub(crate) mod failure;

@@ -1,5 +1,4 @@
-//! `gramme transfers`: shows which data nodes receive and hand over because the ring changes, and pauses or resumes
-//! these transfers.
+//! `gramme transfers`: shows the data that nodes receive and hand over during a ring change, and pauses or resumes these transfers.
 
 use crate::ops::ring_change::{arrived, coming};
 use crate::ops::status::word;
@@ -18,7 +17,7 @@ use std::time::Duration;
 #[derive(Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  gramme transfers\n  gramme transfers --watch\n  gramme transfers pause; gramme transfers resume\n\nBytes are those since a node started. How long it still takes is an estimate."
+    after_help = "Examples:\n  gramme transfers\n  gramme transfers --watch\n  gramme transfers pause; gramme transfers resume\n\nBytes are counted since the node started. The remaining time is an estimate."
 )]
 pub(crate) struct Transfers {
     #[command(subcommand)]
@@ -32,7 +31,7 @@ pub(crate) struct Transfers {
 
 #[derive(Subcommand)]
 enum Order {
-    /// Pause all transfers at all nodes; data that has arrived stays
+    /// Pause all transfers on all nodes; data that has arrived is kept
     #[command(after_help = "Example:\n  gramme transfers pause")]
     Pause(How),
     /// Resume all transfers
@@ -42,7 +41,7 @@ enum Order {
 
 #[derive(Args)]
 struct How {
-    /// Print each node's answer as JSON; with --watch, one line for each look
+    /// Print each node's response as JSON; with --watch, one line per update
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -93,10 +92,10 @@ async fn look(client: &Client) -> Result<Told, Failure> {
     Ok(Told { changing, ..Told::of(transfers, &statuses)? })
 }
 
-/// Asks the nodes every second. On a terminal it shows bars. Otherwise it prints the table, or a line of JSON,
-/// whenever that has changed.
+/// Polls the nodes every second. On a terminal it shows progress bars. Otherwise it prints the table, or a line of JSON, whenever that
+/// changes.
 async fn watch(client: &Client, json: bool) -> Result<(), Failure> {
-    // If no node answers at first, the command ends with a sentence.
+    // If the first poll fails, exit with its error.
     let mut told = look(client).await?;
     let mut bars = (!json && std::io::stderr().is_terminal()).then(Bars::default);
     let mut shown = String::new();
@@ -111,7 +110,7 @@ async fn watch(client: &Client, json: bool) -> Result<(), Failure> {
         tokio::time::sleep(LOOK).await;
         match look(client).await {
             Ok(next) => told = next,
-            // The nodes may answer the next request; until then the last answer stays on the screen.
+            // The next poll may succeed. Until then, the last response stays on the screen.
             Err(failure) => eprintln!("{}", failure.sentence()),
         }
     }
@@ -144,24 +143,24 @@ impl Bars {
     }
 }
 
-/// The answers of the nodes.
+/// The transfer status of all nodes.
 struct Told {
-    /// The nodes that answered, by name.
+    /// The nodes that responded, sorted by name.
     nodes: Vec<Node>,
-    /// The addresses of the nodes that did not answer, with the reason.
+    /// The addresses of the nodes that did not respond, each with the reason.
     silent: Vec<(String, String)>,
-    /// Whether the ring changes.
+    /// Whether the ring is changing.
     changing: bool,
 }
 
-/// The answer of one node.
+/// One node's transfers.
 struct Node {
     name: String,
     says: Json,
     arrived: u64,
     coming: u64,
     bytes_per_s: u64,
-    /// How many bytes are still to come, if the missing copies have the average size.
+    /// The estimated bytes still to transfer, assuming replicas of average size.
     left_bytes: Option<u64>,
 }
 
@@ -214,7 +213,7 @@ impl Told {
         self.nodes.iter().for_each(|node| {
             rows.add_row(node.row());
         });
-        // Connection errors begin with the address already.
+        // Connection errors already start with the address.
         let silent = self.silent.iter().map(|(node, why)| match why.strip_prefix(node.as_str()) {
             Some(_) => format!("\nwarning  {why}"),
             None => format!("\nwarning  {node}: {why}"),
@@ -233,7 +232,7 @@ impl Told {
 impl Node {
     fn of(says: Json, replica_bytes: Option<u64>) -> Node {
         let incoming = says["incoming"].as_array().map_or(&[][..], Vec::as_slice);
-        // Each home sends all that it has of a partition.
+        // Each home sends its whole copy of a partition.
         let copies: usize = incoming.iter().filter_map(|one| Some(one["left"].as_array()?.len())).sum();
         let left_bytes = replica_bytes.map(|bytes| bytes * copies as u64);
         Node {
@@ -279,7 +278,7 @@ impl Node {
             self.awaited("from"),
             match outgoing {
                 0 => "-".to_string(),
-                // Every home has these, and the node is about to delete them.
+                // All homes have these partitions, and the node is about to delete them.
                 some if self.awaited("to") == "-" => grouped(some),
                 some => format!("{}, to {}", grouped(some), self.awaited("to")),
             },
@@ -287,14 +286,14 @@ impl Node {
         ]
     }
 
-    /// Returns the nodes in the list `whom`, each with its number of partitions.
+    /// Lists the nodes in the report's `field`, each with its number of partitions.
     fn awaited(&self, whom: &str) -> String {
         let of = |node: &Json| format!("{} ({})", word(&node["name"]), node["partitions"]);
         let all: Vec<String> = self.says[whom].as_array().into_iter().flatten().map(of).collect();
         if all.is_empty() { "-".to_string() } else { all.join(", ") }
     }
 
-    /// Returns the text beside the node's bar.
+    /// Returns the message next to the node's progress bar.
     fn words(&self) -> String {
         let [_, _, bytes, rate, left, from, _, state] = self.row();
         let mut parts = vec![state];
@@ -325,7 +324,6 @@ fn bar(done: u64, of: u64) -> String {
 
 /// The width of a bar in the table, in characters.
 const BAR: u64 = 12;
-/// The time between two requests to the nodes.
 const LOOK: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

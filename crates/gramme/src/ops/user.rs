@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 #[derive(Args)]
 #[command(
-    after_help = "Examples:\n  gramme user add ada admin\n  gramme user add shop read:carts write:carts\n  gramme user grant shop read:flags/shop-\n  gramme user token add shop\n  gramme user list\n\nRights: read, write, metrics, admin. read and write may be for a bucket (read:BUCKET), or for its\nkeys that begin alike (read:BUCKET/PREFIX). docs/users.md explains them."
+    after_help = "Examples:\n  gramme user add ada admin\n  gramme user add shop read:carts write:carts\n  gramme user grant shop read:flags/shop-\n  gramme user token add shop\n  gramme user list\n\nPermissions: read, write, metrics, admin. read and write can be limited to a bucket (read:BUCKET),\nor to a key prefix in it (read:BUCKET/PREFIX). docs/users.md explains them."
 )]
 pub(crate) struct User {
     #[command(subcommand)]
@@ -18,22 +18,22 @@ pub(crate) struct User {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Add a user, and print the user's token, which nobody can read again
+    /// Add a user, and print their token, which cannot be retrieved later
     #[command(after_help = "Example:\n  gramme user add shop read:carts write:carts")]
     Add(Rights),
-    /// Show all users
+    /// List all users
     #[command(visible_alias = "ls", after_help = "Example:\n  gramme user list")]
     List(List),
     /// Show a user
     #[command(after_help = "Example:\n  gramme user show shop")]
     Show(Name),
-    /// Give a user rights
+    /// Grant permissions to a user
     #[command(after_help = "Example:\n  gramme user grant shop read:flags")]
     Grant(Rights),
-    /// Take rights from a user
+    /// Revoke permissions from a user
     #[command(after_help = "Example:\n  gramme user revoke shop write:carts")]
     Revoke(Rights),
-    /// Add or remove a token, so that it can be changed while clients use it
+    /// Add or remove a token, so that tokens can be rotated without downtime
     Token(Token),
     /// Remove a user; clients that use its tokens are refused from then on
     #[command(visible_alias = "rm", after_help = "Example:\n  gramme user remove shop")]
@@ -64,7 +64,7 @@ struct Name {
 struct Rights {
     /// The user
     user: String,
-    /// Rights: read, write, metrics, admin, or such as read:BUCKET and write:BUCKET/PREFIX
+    /// Permissions: read, write, metrics, admin, or limited ones such as read:BUCKET and write:BUCKET/PREFIX
     #[arg(required = true, value_name = "RIGHT")]
     rights: Vec<String>,
     /// Print as JSON
@@ -89,7 +89,7 @@ enum TokenAction {
     /// Remove a token; clients that use it are refused from then on
     #[command(
         visible_alias = "rm",
-        after_help = "Example:\n  gramme user token remove shop 5d41402a\n\n`gramme user show` has the ids of a user's tokens."
+        after_help = "Example:\n  gramme user token remove shop 5d41402a\n\n`gramme user show` lists the ids of a user's tokens."
     )]
     Remove(OldToken),
 }
@@ -148,7 +148,7 @@ fn change(nodes: &Nodes, user: &str, wanted: Json, json: bool) -> Result<(), Fai
     nodes.with_client(|client| async move {
         let changed = client.change_user(user, &wanted).await?;
         match changed["token"].as_str() {
-            // The token is alone on stdout, so that a file of it can be used as it is.
+            // Only the token goes to stdout, so that it can be redirected straight into a token file.
             Some(token) if !json => {
                 eprintln!("{}\nKeep the token: nobody can read it again.", described(&changed));
                 print_line(token)

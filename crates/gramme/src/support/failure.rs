@@ -4,41 +4,41 @@
 use crate::support::output::remark;
 use std::process::ExitCode;
 
-/// Why a command did not do what it was asked.
+/// Why a command failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
     exit: u8,
-    /// The sentence; empty if the reader of our output has gone away, and nothing should be printed.
+    /// Empty if stdout's reader has gone away, so that nothing should be printed.
     sentence: String,
 }
 
 impl Failure {
-    /// Returns the failure of a command that did not succeed.
+    /// A general failure.
     pub(crate) fn failed(sentence: impl Into<String>) -> Failure {
         Failure { exit: 1, sentence: sentence.into() }
     }
 
-    /// Returns the failure of a command that was used wrongly.
+    /// A usage error.
     pub(crate) fn usage(sentence: impl Into<String>) -> Failure {
         Failure { exit: 2, sentence: sentence.into() }
     }
 
-    /// Returns the failure of a command that needs one value, when the key has siblings.
+    /// The command needs one value, but the key has siblings.
     pub(crate) fn conflict(sentence: impl Into<String>) -> Failure {
         Failure { exit: 3, sentence: sentence.into() }
     }
 
-    /// Returns the failure of a command whose key does not exist.
+    /// The key does not exist.
     pub(crate) fn missing(sentence: impl Into<String>) -> Failure {
         Failure { exit: 4, sentence: sentence.into() }
     }
 
-    /// Returns the failure of a node whose store failed while it ran.
+    /// A running node's store failed.
     pub(crate) fn store(sentence: impl Into<String>) -> Failure {
         Failure { exit: gramme_server::run::STORE_FAILED_EXIT as u8, sentence: sentence.into() }
     }
 
-    /// Prints the sentence and returns the exit code.
+    /// Prints the message, and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         if !self.sentence.is_empty() {
             remark(&format!("gramme: {}", self.sentence));
@@ -50,7 +50,7 @@ impl Failure {
         &self.sentence
     }
 
-    /// Returns a failure of a file or directory, with its path.
+    /// An I/O error on a file or directory, with its path.
     pub(crate) fn io(what: &str, path: &std::path::Path, error: &std::io::Error) -> Failure {
         Failure::failed(format!("{what} {}: {error}", path.display()))
     }
@@ -79,8 +79,7 @@ impl From<gramme_client::Error> for Failure {
     }
 }
 
-/// Handles an error while writing to stdout. If the reader has seen enough and went away (`| head`), nothing is
-/// printed.
+/// Converts an error from writing to stdout. A broken pipe, as with `| head`, prints nothing.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Failure {
         match error.kind() {
@@ -90,5 +89,5 @@ impl From<std::io::Error> for Failure {
     }
 }
 
-/// The status of an answer to a client without the right token.
+/// The HTTP status for a missing or wrong token.
 const UNAUTHORIZED: u16 = 401;

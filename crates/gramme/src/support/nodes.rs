@@ -7,12 +7,12 @@ use std::ffi::OsString;
 use std::future::Future;
 use std::path::PathBuf;
 
-/// The nodes to ask. The variables are not read by clap, which would then show `--node` in every usage line, as if it
-/// were required.
+/// The nodes to contact. Clap does not read the environment variables itself, because it would then show `--node` in every usage line, as
+/// if it were required.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Nodes {
-    /// A node's HTTP address, with https:// if it takes TLS; repeat it for more. The first node that answers names the
-    /// other members [default: http://127.0.0.1:7400] [env: GRAMME_NODE]
+    /// A node's HTTP address, with https:// if it uses TLS; may be repeated. The other members are discovered from the first node that
+    /// responds [default: http://127.0.0.1:7400] [env: GRAMME_NODE]
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     node: Vec<String>,
     /// The bearer token, if the cluster requires one [env: GRAMME_TOKEN]
@@ -21,8 +21,7 @@ pub(crate) struct Nodes {
     /// A file with the bearer token [env: GRAMME_TOKEN_FILE]
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// A PEM file with the authority that signed the nodes' certificates [default: the authorities that this system
-    /// knows] [env: GRAMME_CA]
+    /// A PEM file with the CA that signed the nodes' certificates [default: the system's trusted CAs] [env: GRAMME_CA]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
 }
@@ -36,7 +35,7 @@ impl Nodes {
         self.run(false, command)
     }
 
-    /// Like `with_client`, but the client spreads its calls over the nodes if the user named several.
+    /// Like `with_client`, but spreads requests over the nodes if the user gave several.
     pub(crate) fn with_spread_client<F: Future<Output = Result<(), Failure>>>(
         &self,
         command: impl FnOnce(Client) -> F,
@@ -44,7 +43,7 @@ impl Nodes {
         self.run(self.named().len() > 1, command)
     }
 
-    /// Like `with_client`, for a command that has something to print even if no node answers.
+    /// Like `with_client`, for a command that has something to print even if no node responds.
     pub(crate) fn try_with_client<F: Future<Output = Result<(), Failure>>>(
         &self,
         command: impl FnOnce(Result<Client, Error>) -> F,
@@ -62,7 +61,7 @@ impl Nodes {
         runtime()?.block_on(async {
             match self.connect(builder).await {
                 Ok(client) => command(client).await,
-                // The user has named nodes with TLS, so advice on how to start or name one would not help.
+                // The user gave nodes with TLS, so advice on how to start or specify a node would not help.
                 Err(e) if e.kind() == Kind::Unreachable && self.names_tls() => {
                     Err(Failure::failed(e.to_string()))
                 }
@@ -71,12 +70,12 @@ impl Nodes {
         })
     }
 
-    /// Whether the user has named a node with TLS, or an authority for it.
+    /// Returns whether the user gave an https:// address or a CA.
     pub(crate) fn names_tls(&self) -> bool {
         self.ca().is_some() || self.named().iter().any(|node| node.trim_start().starts_with("https://"))
     }
 
-    /// Returns the addresses that the user gave. A flag wins over the environment, here and below.
+    /// Returns the addresses that the user gave. Here and below, a flag overrides the environment.
     fn named(&self) -> Vec<String> {
         if !self.node.is_empty() {
             return self.node.clone();
@@ -96,7 +95,7 @@ impl Nodes {
         }
     }
 
-    /// Returns a client that asks one node alone, at its HTTP address as other nodes tell it.
+    /// Returns a client for a single node, given its advertised HTTP address.
     pub(crate) fn only(&self, address: &str) -> Result<Client, Failure> {
         let scheme = if self.names_tls() { "https" } else { "http" };
         Ok(self.builder()?.without_asking(&[format!("{scheme}://{address}")])?)
@@ -113,7 +112,7 @@ impl Nodes {
         })
     }
 
-    /// Returns the token.
+    /// Returns the token from the flags, the environment or a token file.
     pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
         let given = match (&self.token, &self.token_file) {
             (None, None) => (text_of("GRAMME_TOKEN"), variable("GRAMME_TOKEN_FILE").map(PathBuf::from)),
@@ -135,7 +134,7 @@ impl Nodes {
     }
 }
 
-/// Returns a variable of the environment. One that is empty counts as not set.
+/// Returns an environment variable. An empty one counts as unset.
 fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
@@ -144,7 +143,7 @@ fn text_of(name: &str) -> Option<String> {
     variable(name).map(|value| value.to_string_lossy().into_owned())
 }
 
-/// The runtime of a command: one thread, since commands wait more than they compute.
+/// Builds a command's runtime. It has one thread, since commands mostly wait for I/O.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -152,6 +151,5 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
         .map_err(|e| Failure::failed(format!("the event loop could not be started: {e}")))
 }
 
-/// The default address of a node, and the next nodes of a `gramme dev`, so that commands still work when its first
-/// node is killed.
+/// The default node address, followed by the next nodes of `gramme dev`, so that commands still work when its first node is killed.
 const DEV_NODES: &[&str] = &["http://127.0.0.1:7400", "http://127.0.0.1:7410", "http://127.0.0.1:7420"];

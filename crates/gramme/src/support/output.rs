@@ -1,4 +1,4 @@
-//! What commands print: results to stdout, remarks to stderr.
+//! The output of commands: results go to stdout, and diagnostics to stderr.
 
 use crate::support::failure::Failure;
 use comfy_table::{Table, presets};
@@ -7,18 +7,18 @@ pub(crate) use gramme_server::figures::{counted, grouped};
 use serde_json::Value as Json;
 use std::io::{IsTerminal, Write};
 
-/// Returns stdout. Files and pipes get every byte as it is. A terminal gets control characters as escapes, since it would obey them.
+/// Returns stdout. Files and pipes get the bytes unchanged. On a terminal, control characters are escaped.
 pub(crate) fn stdout() -> Box<dyn Write> {
     let out = std::io::stdout().lock();
     if out.is_terminal() { Box::new(Escaping::new(out)) } else { Box::new(out) }
 }
 
-/// Prints to stderr a text that may quote keys, values or files.
+/// Prints a message to stderr. Control characters are escaped, since it may quote keys, values or files.
 pub(crate) fn remark(text: &str) {
     eprintln!("{}", escapes::lines(text.as_bytes()));
 }
 
-/// Prints a JSON document, indented so that people can read it.
+/// Pretty-prints a JSON document.
 pub(crate) fn print_json(json: &Json) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(json).map_err(std::io::Error::from)?;
     print_line(&text)
@@ -30,8 +30,7 @@ pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
     Ok(out.flush()?)
 }
 
-/// Prints a value. On a terminal it adds an end of line if there is none, so that the prompt begins on its
-/// own line.
+/// Prints a value. On a terminal it adds a missing final newline, so that the prompt starts on its own line.
 pub(crate) fn print_value(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = stdout();
     out.write_all(bytes)?;
@@ -48,14 +47,14 @@ pub(crate) fn table<S: ToString>(header: impl IntoIterator<Item = S>) -> Table {
     table
 }
 
-/// Returns a table as text, without the blanks that comfy-table puts around it.
+/// Renders a table, without the padding that comfy-table puts around it.
 pub(crate) fn lines(table: &Table) -> String {
     let text = table.to_string();
     let lines = text.lines().map(|line| line.strip_prefix(' ').unwrap_or(line).trim_end());
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Prints to stderr which nodes were asked and answered.
+/// Prints to stderr which nodes were contacted, and which replied.
 pub(crate) fn remark_explanation(via: &gramme_client::Via) {
     if via.retried {
         eprintln!("a first attempt at another node was not answered");

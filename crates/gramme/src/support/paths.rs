@@ -1,12 +1,12 @@
-//! Checks the paths on the command line. Taken literally, a URL such as `s3://shop/backups` would make a directory
-//! named `s3:`, and `--dir=~/shop` one named `~`, since a shell expands `~` only at the beginning of a word.
+//! Validates path arguments. Taken literally, a URL such as `s3://shop/backups` would create a directory named `s3:`. `--dir=~/shop` would
+//! create one named `~`, since a shell expands `~` only at the start of a word.
 
 use clap::Command;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use std::any::TypeId;
 use std::path::{Path, PathBuf};
 
-/// Returns a parser for paths that refuses URLs, and a `~` which the shell has not replaced.
+/// Returns a path parser that rejects URLs and an unexpanded `~`.
 pub(crate) fn whole() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| match &path {
         url if is_url(url) => Err(NO_URL),
@@ -17,8 +17,8 @@ pub(crate) fn whole() -> impl TypedValueParser<Value = PathBuf> {
     })
 }
 
-/// Gives every path argument of a command and its subcommands the parser [`whole`], so that none can forget it. The
-/// exception is the source of `import`, which may be the URL of a Redis server, and is checked there.
+/// Gives every path argument of a command and its subcommands the parser [`whole`], so that none is missed. The exception is the source of
+/// `import`, which may be a Redis URL, and is checked there.
 pub(crate) fn check_all(command: Command) -> Command {
     let is_import = command.get_name() == "import";
     let command = command.mut_args(|argument| {

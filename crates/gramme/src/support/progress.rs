@@ -1,4 +1,4 @@
-//! Shows the progress of a long command: on a terminal a bar with the rate, elsewhere a line from time to time.
+//! Shows the progress of long commands: a bar with the rate on a terminal, and an occasional line otherwise.
 
 use crate::support::output::grouped;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -15,17 +15,17 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Begins to show the progress. `bytes` is the total size, if it is known. With `quiet` nothing is printed.
+    /// Starts showing progress. `bytes` is the total size, if known. With `quiet`, nothing is printed.
     pub(crate) fn begin(bytes: Option<u64>, quiet: bool) -> Progress {
         let bar = (!quiet && std::io::stderr().is_terminal()).then(|| bar(bytes));
         let now = Instant::now();
         Progress { bar, quiet, begun: now, told: now, rows: 0 }
     }
 
-    /// Notes that `rows` rows are done, and `bytes` bytes read.
+    /// Records that `rows` rows are done, and `bytes` bytes have been read.
     pub(crate) fn at(&mut self, rows: u64, bytes: u64) {
         self.rows = rows;
-        // Reading the clock for every row would take too much time.
+        // Reading the clock for every row would be too slow.
         if self.quiet || !rows.is_multiple_of(ROWS_BETWEEN_LOOKS) {
             return;
         }
@@ -42,7 +42,7 @@ impl Progress {
         }
     }
 
-    /// Removes the bar, and returns the time since the beginning.
+    /// Removes the bar, and returns the elapsed time.
     pub(crate) fn end(self) -> Duration {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -63,7 +63,7 @@ impl Progress {
     }
 }
 
-/// The progress of a command that describes its steps in words, on stderr.
+/// The progress of a command that describes each step with a message, on stderr.
 pub(crate) struct Steps {
     bar: Option<ProgressBar>,
     quiet: bool,
@@ -72,7 +72,7 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    /// Begins to show the progress; `steps` is the number of all steps. With `quiet` nothing is printed.
+    /// Starts showing progress towards `steps` steps. With `quiet`, nothing is printed.
     pub(crate) fn begin(steps: u64, quiet: bool) -> Steps {
         let bar = (!quiet && std::io::stderr().is_terminal()).then(|| {
             let style = ProgressStyle::with_template("{bar:32} {percent:>3}%  {msg}");
@@ -81,8 +81,7 @@ impl Steps {
         Steps { bar, quiet, begun: Instant::now(), told: String::new() }
     }
 
-    /// Notes how many steps are done, and what happens now. Without a terminal it prints the words only when they
-    /// change.
+    /// Records how many steps are done, and what is happening now. Without a terminal, the message is printed only when it changes.
     pub(crate) fn at(&mut self, steps: u64, words: &str) {
         match &self.bar {
             Some(bar) => {
@@ -97,7 +96,7 @@ impl Steps {
         }
     }
 
-    /// Removes the bar, and returns the time since the beginning.
+    /// Removes the bar, and returns the elapsed time.
     pub(crate) fn end(self) -> Duration {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -116,7 +115,7 @@ fn bar(bytes: Option<u64>) -> ProgressBar {
         Some(bytes) => (ProgressBar::new(bytes), "{bar:32} {percent:>3}%  {msg}  {eta} left"),
         None => (ProgressBar::new_spinner(), "{spinner} {msg}"),
     };
-    // The templates never change and are valid; if one were not, a plain bar would do.
+    // The templates are constant and valid. If one were not, a default bar would do.
     bar.with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 

@@ -1,4 +1,4 @@
-//! The client side of RESP 2, for the commands that talk to Redis or to a node's Redis port.
+//! A RESP2 client, for the commands that talk to Redis or to a node's Redis port.
 
 use bytes::Bytes;
 use gramme_core::limits::COLLECTION_BYTES_MAX;
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 pub(crate) type Command<'a> = Vec<&'a [u8]>;
 
-/// A reply of the server.
+/// A reply from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Text(Bytes),
@@ -18,7 +18,7 @@ pub(crate) enum Answer {
     List(Vec<Answer>),
     Nothing,
     Refused(String),
-    /// More than any key of Gramme can hold. It was read and dropped, so the connection is still usable.
+    /// Larger than any Gramme key can be. It was read and discarded, so the connection is still usable.
     TooLarge,
 }
 
@@ -35,12 +35,12 @@ impl Answer {
         if let Answer::Number(number) = self { Some(*number) } else { None }
     }
 
-    /// Returns the texts of a list; `None` if it has anything else.
+    /// Returns the strings of an array, or `None` if it contains anything else.
     pub(crate) fn texts(self) -> Option<Vec<Bytes>> {
         self.list()?.into_iter().map(Answer::text).collect()
     }
 
-    /// Returns a value of a list in which names and values alternate.
+    /// Looks up a value in an array of alternating names and values.
     pub(crate) fn field(&self, name: &str) -> Option<&Answer> {
         let Answer::List(list) = self else { return None };
         let is_named = |pair: &&[Answer]| matches!(&pair[0], Answer::Text(text) if text == name);
@@ -113,7 +113,7 @@ impl Connection {
                     let count = number()?;
                     let mut list = Vec::new();
                     for _ in 0..count {
-                        // Most elements are texts. They need no future of their own.
+                        // Most elements are bulk strings, so read those without boxing a future.
                         let next = self.stream.fill_buf().await?.first().copied();
                         let element = match next {
                             Some(b'$') => {
@@ -166,16 +166,16 @@ impl Connection {
 }
 
 fn not_resp() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "it does not speak as Redis does")
+    io::Error::new(io::ErrorKind::InvalidData, "it does not speak the Redis protocol")
 }
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 256 << 10;
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const BULK_BYTES_MAX: usize = COLLECTION_BYTES_MAX as usize;
-/// The largest collection fits, with what RESP adds to each of its elements.
+/// Enough for the largest collection, including RESP's overhead per element.
 const REPLY_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX as usize;
-/// How deep lists may nest. The entries of a stream inside EXEC need four levels.
+/// The maximum nesting of arrays. A stream's entries inside EXEC need four levels.
 const DEPTH_MAX: usize = 8;
 
 #[cfg(test)]

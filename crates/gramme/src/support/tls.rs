@@ -7,7 +7,7 @@ use rustls::{ClientConfig, RootCertStore};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Returns the settings of a client that trusts the authority in this PEM file, or else those of the system.
+/// Returns a client configuration that trusts the CA in this PEM file, or else the system's CAs.
 pub(crate) fn trusting(authority: Option<&Path>) -> Result<ClientConfig, Failure> {
     let certs = match authority {
         None => rustls_native_certs::load_native_certs().certs,

@@ -1,10 +1,10 @@
-//! Lets users type the flags of a verb before the verb, as in `gramme transfers --node URL pause`. Clap takes them after
-//! it only, so this moves them there.
+//! Lets users put a subcommand's flags before the subcommand, as in `gramme transfers --node URL pause`. Clap only accepts them after it,
+//! so this module reorders the arguments.
 
 use clap::{Arg, Command};
 use std::ffi::OsString;
 
-/// Returns the words of a command line, with each flag behind the verb that it belongs to.
+/// Returns the arguments, with each flag moved after the subcommand that it belongs to.
 pub(crate) fn in_order(program: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
     let called = |command: &Command, word: Option<&OsString>| {
         word.and_then(|word| command.find_subcommand(word)).cloned()
@@ -25,8 +25,8 @@ pub(crate) fn in_order(program: &Command, mut words: Vec<OsString>) -> Vec<OsStr
     words
 }
 
-/// Returns the flags from `at` on, each with its value, and the position of the word after them. Returns `None` if a flag
-/// is unknown.
+/// Returns the flags from index `at` on, each with its value, and the index of the argument after them. Returns `None` if a flag is
+/// unknown.
 fn flags_before_verb(
     command: &Command,
     words: &[OsString],
@@ -43,7 +43,7 @@ fn flags_before_verb(
     Some((flags, at))
 }
 
-/// Returns the flag of a command, or of one of its verbs, that a word names.
+/// Finds the flag that `word` names, in a command or any of its subcommands.
 fn flag_named<'c>(command: &'c Command, word: &OsString) -> Option<&'c Arg> {
     let name = word.to_str()?.strip_prefix("--")?.split('=').next()?;
     let own = command.get_arguments().find(|arg| arg.get_long() == Some(name));
@@ -61,7 +61,7 @@ mod tests {
         words.join(" ".as_ref()).into_string().expect("it was text")
     }
 
-    /// Tries each flag of each verb before the verb, and before all verbs that lead to it.
+    /// Tries each flag of each subcommand in front of that subcommand, at every level.
     fn check(path: &str, outer: &Command) {
         for verb in outer.get_subcommands() {
             let name = verb.get_name();
@@ -75,7 +75,7 @@ mod tests {
         }
     }
 
-    /// `gramme transfers --node URL pause` was refused.
+    /// Regression test: `gramme transfers --node URL pause` was rejected.
     #[test]
     fn every_flag_of_a_verb_may_stand_before_it() {
         for command in Arguments::command().get_subcommands() {

@@ -1,5 +1,5 @@
-//! The second screen of a terminal, with the few control codes that every terminal knows. However `top` ends, except
-//! by SIGKILL, it leaves the terminal as it was.
+//! Draws on the terminal's alternate screen, using only escape sequences that every terminal supports. The terminal is restored however
+//! `top` exits, except on SIGKILL.
 
 use std::io::{IsTerminal, Write, stdout};
 
@@ -10,7 +10,7 @@ pub(super) struct Size {
     pub(super) rows: usize,
 }
 
-/// The meaning of a part of a line, which decides its colour.
+/// The style of a span of text, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Paint {
     Plain,
@@ -21,7 +21,7 @@ pub(super) enum Paint {
     Bad,
 }
 
-/// A line of a screen, in parts.
+/// A line of styled spans.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Line(Vec<(Paint, String)>);
 
@@ -35,8 +35,8 @@ impl Line {
         self
     }
 
-    /// Returns the first `columns` characters; if there are more, the last one is an ellipsis. With `colours` it adds
-    /// the control codes for colours.
+    /// Truncates the line to `columns` characters, ending with an ellipsis if it is longer. With `colours`, adds the escape sequences for
+    /// colours.
     pub(super) fn fitted(&self, columns: usize, colours: bool) -> String {
         let length: usize = self.0.iter().map(|(_, text)| text.chars().count()).sum();
         let mut left = if length > columns { columns.saturating_sub(1) } else { length };
@@ -71,7 +71,7 @@ impl Paint {
     }
 }
 
-/// The terminal at stdout. It shows its second screen until this value is dropped.
+/// The terminal on stdout. It shows the alternate screen until this value is dropped.
 pub(super) struct Terminal {
     colours: bool,
     is_left: bool,
@@ -89,13 +89,13 @@ impl Terminal {
         Ok(terminal)
     }
 
-    /// Shows the second screen again.
+    /// Switches to the alternate screen again.
     pub(super) fn enter_again(&mut self) -> std::io::Result<()> {
         self.is_left = false;
         say(ENTER)
     }
 
-    /// Returns to the first screen.
+    /// Returns to the normal screen.
     pub(super) fn leave(&mut self) -> std::io::Result<()> {
         if std::mem::replace(&mut self.is_left, true) {
             return Ok(());
@@ -103,12 +103,12 @@ impl Terminal {
         say(LEAVE)
     }
 
-    /// Shows these lines and nothing else. They were made for a terminal of this `size`.
+    /// Replaces the screen with these lines, which were laid out for this `size`.
     pub(super) fn show(&self, lines: &[Line], size: Size) -> std::io::Result<()> {
         say(&frame(lines, size, self.colours))
     }
 
-    /// Returns the size of the terminal. If the terminal does not report it, the environment variables may.
+    /// Returns the size of the terminal, falling back to `COLUMNS` and `LINES` if it does not report one.
     pub(super) fn size() -> Size {
         let told = rustix::termios::tcgetwinsize(stdout()).map(|size| (size.ws_col, size.ws_row));
         let (columns, rows) = told.unwrap_or((0, 0));
@@ -122,13 +122,12 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // If the terminal is gone, nobody can be told.
+        // If the terminal is gone, there is nowhere to report the error.
         drop(self.leave());
     }
 }
 
-/// Returns the text that draws a screen. It overwrites the old lines one by one, so that nothing flickers, and clears
-/// the rest.
+/// Returns the output that draws one frame. To avoid flicker it overwrites the old lines one by one, and then clears the rest.
 fn frame(lines: &[Line], size: Size, colours: bool) -> String {
     let shown: Vec<String> = lines
         .iter()
@@ -144,7 +143,7 @@ fn say(text: &str) -> std::io::Result<()> {
     out.flush()
 }
 
-/// Shows the second screen, hides the cursor, and stops long lines from continuing on the next one.
+/// Switches to the alternate screen, hides the cursor, and turns off line wrapping.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[2J";
 const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 

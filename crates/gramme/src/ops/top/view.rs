@@ -1,20 +1,18 @@
-//! Compares an overview with the one before it: the rates and latencies of each node in between, and how long a node
-//! has been silent.
+//! Compares an overview with the previous one, to get each node's rates and latencies in between, and how long a node has been silent.
 //!
-//! Invariant: this module sends no requests and reads no clock. The time between two answers of a node is the
-//! difference of its uptimes. The time at which they arrived would be wrong, because a node repeats an answer for a
-//! second, and another client may have asked it before.
+//! Invariant: this module sends no requests and reads no clock. The interval between two reports of a node is the difference of its
+//! uptimes. Arrival times would be wrong, because a node caches its response for a second, and another client may have requested it first.
 
 use super::latency::Histogram;
 use serde_json::Value as Json;
 use std::time::Duration;
 
-/// One overview, with what follows from it.
+/// An overview, and the data derived from it.
 #[derive(Clone, Debug)]
 pub(super) struct View {
-    /// The answer of the node, as docs/http-operators.md describes it.
+    /// The node's response, as described in docs/http-operators.md.
     pub(super) overview: Json,
-    /// When the answer came, counted from the first request.
+    /// When the response arrived, relative to the first request.
     pub(super) at: Duration,
     pub(super) rows: Vec<Row>,
 }
@@ -23,11 +21,11 @@ pub(super) struct View {
 #[derive(Clone, Debug)]
 pub(super) struct Row {
     pub(super) name: String,
-    /// When the node was last heard; none if it has not answered since the first request.
+    /// When the node last responded, or `None` if it has not since the first request.
     pub(super) heard: Option<Duration>,
-    /// Whether this overview has an answer of the node.
+    /// Whether this overview has a report from the node.
     pub(super) answers: bool,
-    /// The node's gets and puts since its previous answer; none if it has answered only once, or is silent.
+    /// The node's gets and puts since its previous report. `None` if it has reported only once, or is silent.
     pub(super) rates: Option<[Rate; 2]>,
     counted: Option<Counted>,
 }
@@ -39,7 +37,7 @@ pub(super) struct Rate {
     pub(super) took: Histogram,
 }
 
-/// What a node has counted since its start.
+/// A node's cumulative counters since it started.
 #[derive(Clone, Debug)]
 struct Counted {
     uptime_ms: u64,
@@ -47,7 +45,7 @@ struct Counted {
 }
 
 impl View {
-    /// Returns the view of an overview that came at `at`.
+    /// Returns the view of an overview that arrived at time `at`.
     pub(super) fn next(before: Option<&View>, overview: Json, at: Duration) -> View {
         let rows = overview["nodes"].as_array().into_iter().flatten().map(|node| {
             let name = node["name"].as_str().unwrap_or_default();
@@ -62,7 +60,7 @@ impl View {
         self.overview["nodes"].as_array().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the gets and puts of all nodes together; none if no node has rates.
+    /// Returns the total gets and puts of all nodes, or `None` if no node has rates.
     pub(super) fn all(&self) -> Option<[Rate; 2]> {
         let mut told = self.rows.iter().filter_map(|row| row.rates.as_ref());
         let mut all = told.next()?.clone();
@@ -77,8 +75,8 @@ impl View {
 }
 
 impl Row {
-    /// Returns how long a silent node has been silent at `now`; none if the node answers. The second value says whether
-    /// the node was silent already at the first request, and so perhaps for longer.
+    /// Returns how long the node has been silent at `now`, or `None` if it responds. The flag is true if it was already silent at the first
+    /// request, and so possibly for longer.
     pub(super) fn silent_for(&self, now: Duration) -> Option<(Duration, bool)> {
         (!self.answers).then(|| (now.saturating_sub(self.heard.unwrap_or_default()), self.heard.is_none()))
     }
@@ -121,10 +119,9 @@ impl Counted {
     }
 }
 
-/// If a node's uptime has grown by less than this since its last answer, its row keeps the rates that it shows.
+/// If a node's uptime has grown by less than this since its last report, its row keeps its current rates.
 const SHORT_MS: u64 = 200;
-/// By how much an uptime may seem to go back although the node did not restart: the node that answers may pass on an
-/// older report of another.
+/// How far an uptime may go backwards without a restart: the queried node may pass on an older report from another node.
 const OLDER_MS: u64 = 3000;
 
 #[cfg(test)]
