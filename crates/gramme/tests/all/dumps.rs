@@ -1,4 +1,4 @@
-//! Dumps of Redis come into a cluster whole, or not at all. `dumps/README.md` says what the dump holds.
+//! A Redis dump is imported completely or not at all. `dumps/README.md` describes the contents of the test dumps.
 
 use crate::local::{Local, told};
 use serde_json::{Value as Json, json};

@@ -7,7 +7,7 @@ use crate::local::{Local, told};
 use serde_json::{Value as Json, json};
 use servers::{Connection, Redis, Scripted};
 
-/// Runs an import that must end with this exit code, and returns its report.
+/// Runs an import that must exit with this code, and returns its report.
 fn import(gramme: &Local, arguments: &[&str], code: i32) -> Json {
     let output = gramme.run(0, &[&["import", "--json"], arguments].concat(), b"");
     assert_eq!(output.status.code(), Some(code), "{}", told(&output));
@@ -168,7 +168,7 @@ fn a_drained_database_and_keys_written_here_fail_the_import_until_the_user_decid
     assert_eq!(import(&gramme, &[&format!("{url}/1"), "--allow-empty"], 0)["deleted"], 1);
 
     let url = format!("{url}/0");
-    // More keys than one reply of a node names.
+    // More keys than a node lists in one response.
     let many: String = (0..150).map(|number| format!(" own-{number} 1")).collect();
     connect(&gramme, 1).run(&format!("MSET shared here{many}"));
     let report = import(&gramme, &[&url, "--allow-empty"], 1);

@@ -1,4 +1,4 @@
-//! What people are told of their keys: how to make a new one, which have several values, and what a value is.
+//! The advice that the key commands give: how to create a key, which keys have several values, and when a value is taken literally.
 
 use crate::local::{Local, told};
 
@@ -13,7 +13,7 @@ fn a_new_key_is_made_in_a_bucket_that_wants_contexts_by_following_what_it_says()
     cluster.ok(0, &["put", "strict", "b", "1", "--if-absent"], b"");
     assert_eq!(cluster.ok(0, &["get", "strict", "a"], b""), "2");
 
-    // A file brings new keys too, also such as have several values.
+    // An import can create keys too, including ones with several values.
     cluster.ok(0, &["put", "carts", "u42", "pen"], b"");
     cluster.ok(0, &["put", "carts", "u42", "ink"], b"");
     cluster.ok(0, &["put", "carts", "u43", "cup"], b"");
@@ -59,7 +59,7 @@ fn a_value_that_other_tools_take_for_a_file_is_stored_as_it_is_and_a_remark_says
     assert_eq!(told(&cluster.run(0, &["put", "b", "mail", "@ann"], b"")), "exit status: 0, \n");
 }
 
-/// `gramme ring` once took the bucket for the key if a flag or `--` followed it.
+/// Regression test: `gramme ring` took the bucket for the key if a flag or `--` followed it.
 #[test]
 fn ring_takes_a_key_as_get_does() {
     let cluster = Local::start(1);

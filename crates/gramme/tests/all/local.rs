@@ -1,4 +1,4 @@
-//! A real local cluster for a test: processes of this build, in a directory of its own, on ports of its own.
+//! A real local cluster for a test: processes of this build, with their own directory and ports.
 #![allow(dead_code, reason = "each file of tests uses its own part")]
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,17 +18,17 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// Starts a new cluster and waits until it says that it is ready.
+    /// Starts a new cluster, and waits until it reports that it is ready.
     pub(crate) fn start(nodes: u16) -> Local {
         Local::start_with(nodes, &[])
     }
 
-    /// The same with these variables in the environment of every node.
+    /// Like `start`, with these environment variables for every node.
     pub(crate) fn start_with(nodes: u16, environment: &[(String, String)]) -> Local {
         Local::start_given(nodes, "", environment)
     }
 
-    /// The same with this storage engine instead of the default.
+    /// Like `start_with`, with this storage engine instead of the default.
     pub(crate) fn start_as(nodes: u16, engine: &str, environment: &[(String, String)]) -> Local {
         Local::start_given(nodes, &format!("--engine {engine}"), environment)
     }
@@ -42,7 +42,7 @@ impl Local {
         Local { child, events, place, port }
     }
 
-    /// Starts a cluster each of whose processes may have so many MiB of data, as after `ulimit -d`.
+    /// Starts a cluster in which `ulimit -d` limits each process to this many MiB.
     pub(crate) fn start_under_ulimit(nodes: u16, engine: &str, mib: u32) -> Local {
         let (place, port) = (tempfile::tempdir().unwrap(), free_ports(nodes));
         let script = format!(
@@ -55,8 +55,8 @@ impl Local {
         Local { child, events, place, port }
     }
 
-    /// Starts a cluster whose directory `fill` puts at `dev` in the given place, with a first port that has room for
-    /// as many nodes.
+    /// Starts a cluster from an existing directory. `fill` gets a temporary directory, in which it must create `dev`, and the first of
+    /// enough free ports for `nodes` nodes.
     pub(crate) fn start_on(nodes: u16, fill: impl FnOnce(&Path, u16)) -> Local {
         let place = tempfile::tempdir().unwrap();
         let port = free_ports(nodes);
@@ -75,7 +75,7 @@ impl Local {
         self
     }
 
-    /// After all its processes were killed: something is done to its directory, and it is started again.
+    /// Kills `gramme dev`, lets `modify` change its directory, and starts it again.
     pub(crate) fn back_after(mut self, environment: &[(String, String)], what: impl FnOnce(&Local)) -> Local {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
@@ -103,8 +103,7 @@ impl Local {
         format!("127.0.0.1:{}", self.port + 10 * node)
     }
 
-    /// Runs a client command that talks to `node`; again if the nodes took themselves for frozen, as they do on a
-    /// machine that has much else to do.
+    /// Runs a client command against `node`. Retries if the nodes refuse it because they were frozen, which happens on a busy machine.
     pub(crate) fn run(&self, node: u16, arguments: &[&str], stdin: &[u8]) -> Output {
         let mut times = 0;
         loop {
@@ -121,7 +120,7 @@ impl Local {
         }
     }
 
-    /// The same for one that must succeed; gives its stdout.
+    /// Like `run`, for a command that must succeed. Returns its stdout.
     pub(crate) fn ok(&self, node: u16, arguments: &[&str], stdin: &[u8]) -> String {
         let output = self.run(node, arguments, stdin);
         assert!(output.status.success(), "gramme {}: {}", arguments.join(" "), told(&output));
@@ -140,7 +139,7 @@ impl Local {
             .unwrap()
     }
 
-    /// Gives an order, as from another terminal.
+    /// Runs a `gramme dev` subcommand, as if from another terminal.
     pub(crate) fn order(&self, order: &[&str]) {
         let dir = self.place.path().join("dev");
         let output = gramme(&["dev"]).args(order).arg("--dir").arg(dir).output().unwrap();
@@ -151,7 +150,7 @@ impl Local {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// The next line that the cluster tells.
+    /// Returns the next JSON event that `gramme dev` prints.
     pub(crate) fn event(&mut self) -> Json {
         next_event(&mut self.events, &mut self.child)
     }
@@ -159,7 +158,7 @@ impl Local {
 
 impl Drop for Local {
     fn drop(&mut self) {
-        // Its nodes stop when it is gone; a test that failed is told by its own panic.
+        // The nodes stop when their parent is gone. Errors are ignored, since a failed test has already panicked.
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -175,7 +174,7 @@ pub(crate) fn gramme(arguments: &[&str]) -> Command {
     command
 }
 
-/// The same command with much more time than a request has by default: a machine that is slow fails no test.
+/// Adds a much longer request timeout than the default, so that a slow machine fails no test.
 fn patient(arguments: &[&str]) -> Vec<String> {
     let mut patient: Vec<String> = arguments.iter().map(ToString::to_string).collect();
     if !["get", "put", "del"].contains(&arguments[0]) {
@@ -188,19 +187,19 @@ fn patient(arguments: &[&str]) -> Vec<String> {
     patient
 }
 
-/// What a node says that stood still, and refuses what may have waited meanwhile.
+/// Part of the error from a node that was stalled, and refuses the requests that may have been waiting meanwhile.
 pub(crate) const FROZEN: &str = "was frozen";
 pub(crate) const FROZEN_TIMES_MAX: usize = 200;
-/// For a test's own requests.
+/// The timeout for a test's own requests.
 pub(crate) const PATIENCE: &str = "timeout=20s";
 
-/// What a command said that was not expected to fail, or not so.
+/// Formats a command's exit status and output, for assertions and their messages.
 pub(crate) fn told(output: &Output) -> String {
     let texts = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     format!("{}, {}", output.status, texts.join("\n"))
 }
 
-/// Compiles a shim of `faults`, and returns the path of the library.
+/// Compiles a shim from `tests/faults`, and returns the path of the library.
 pub(crate) fn shim(place: &Path, name: &str) -> PathBuf {
     let library = place.join(format!("{name}.so"));
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/faults/{name}.c"));
@@ -231,8 +230,8 @@ fn next_event(events: &mut BufReader<ChildStdout>, child: &mut Child) -> Json {
     serde_json::from_str(&line).unwrap()
 }
 
-/// A first port with room for up to five nodes. Below those that systems hand out, and apart for each cluster of
-/// each test process, so that nobody takes one between this look and its use.
+/// Returns the first of enough free ports for up to five nodes. They are below the ephemeral range, and differ for each cluster of each
+/// test process, so that nothing takes them between this check and their use.
 fn free_ports(nodes: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {

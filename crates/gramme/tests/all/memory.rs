@@ -1,4 +1,4 @@
-//! Real processes under a memory limit: they refuse writes instead of being ended by the system.
+//! Real processes under a memory limit must refuse writes, rather than be killed by the system.
 
 use crate::local::Local;
 use gramme_client::{Client, Options};
@@ -26,7 +26,7 @@ impl Redis {
         commands.iter().map(|_| self.reply()).collect()
     }
 
-    /// Runs a command, again if a busy machine made it time out.
+    /// Runs a command, and retries if a busy machine made it time out.
     fn call(&mut self, words: &[&str]) -> String {
         eventually(words[0], || {
             let reply = self.pipeline(&[words.to_vec()]).remove(0);

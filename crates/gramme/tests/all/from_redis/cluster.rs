@@ -1,4 +1,4 @@
-//! Imports of a Redis Cluster whose slots move and whose masters change.
+//! Imports from a Redis Cluster during resharding and failover.
 
 use super::servers::Redis;
 use super::{complaints, connect, documented_permissions, import};

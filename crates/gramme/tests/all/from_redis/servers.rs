@@ -1,11 +1,11 @@
-//! The sources of these tests: a real redis-server, and a scripted one for replies that are hard to provoke.
+//! The source servers for these tests: a real redis-server, and a scripted one for replies that are hard to provoke.
 
 use serde_json::{Value as Json, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 
-/// A Redis client. Commands are split at spaces, and replies come as JSON; an error is a text that begins with `-`.
+/// A Redis client that sends inline commands, and returns replies as JSON. An error is a string that starts with `-`.
 pub(super) struct Connection(BufReader<TcpStream>);
 
 impl Connection {
@@ -61,7 +61,7 @@ pub(super) struct Redis {
 
 impl Redis {
     pub(super) fn start(options: &[&str]) -> Redis {
-        // Another process may take a port between the look and the start.
+        // Another process may take a port between the check and the start.
         for _ in 0..5 {
             let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
             let [port, bus] = listeners.map(|listener| listener.local_addr().unwrap().port());
@@ -119,7 +119,7 @@ impl Drop for Redis {
     }
 }
 
-/// A server that answers each command with the first of its replies whose command matches, and queues commands after MULTI.
+/// A mock server that gives each command the first matching reply of its script, and queues commands after MULTI.
 pub(super) struct Scripted(TcpListener);
 
 impl Scripted {
@@ -127,8 +127,8 @@ impl Scripted {
         Scripted(TcpListener::bind("127.0.0.1:0").unwrap())
     }
 
-    /// Serves one connection in the background, and returns the address of database 0. Each pair is the beginning of a command and its reply in
-    /// RESP, with `|` for line ends.
+    /// Serves one connection in the background, and returns the URL of database 0. Each pair is a command prefix and its RESP reply, with
+    /// `|` for line breaks.
     pub(super) fn serve(&self, script: &[(&'static str, &'static str)]) -> String {
         let (listener, script) = (self.0.try_clone().unwrap(), script.to_vec());
         std::thread::spawn(move || {
