@@ -25,15 +25,15 @@ use gramme_wire::resp::Reply;
 use gramme_wire::transact::{Ran, Receipt, Run};
 use gramme_wire::{Acks, Done, Failure, Put};
 
-/// A client's request and its time-out.
+/// A client's request and its timeout.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The milliseconds within which the node must answer.
+    /// The time within which the node must respond.
     pub timeout_ms: u64,
     pub request: Request,
     /// The partition of the request, if the caller has computed it already.
     pub partition: Option<PartitionId>,
-    /// When the caller last found nothing to read on the client's connection, if it knows. The call came after that.
+    /// When the client's socket was last drained, if known. The call arrived after that.
     pub emptied: Option<Mono>,
 }
 
@@ -44,7 +44,7 @@ impl Call {
     }
 }
 
-/// The requests that clients make of a shard. "Shard 0 only" marks those that no other shard can answer.
+/// The requests that clients make of a shard. Those marked "shard 0 only" must be sent to that shard.
 #[derive(Clone, Debug)]
 pub enum Request {
     /// Read a key.
@@ -57,7 +57,7 @@ pub enum Request {
     SetString(Box<Put>),
     /// Run Redis commands in a round; any shard.
     Run(Box<Run>),
-    /// Count the homes that have the writes of a receipt on disk, until they are so many.
+    /// Wait until this many homes have the writes of a receipt on disk, and count them.
     Confirm(Receipt, u8),
     /// Set which keyspace notifications the cluster sends; shard 0 only.
     SetNotifications(Flags),
@@ -65,41 +65,40 @@ pub enum Request {
     List(ListPage),
     /// Read one page of everything in one partition, for a backup.
     Copy(CopyPage),
-    /// Wait until a key's record has another tag than this, or until the call times out.
+    /// Wait until the tag of a key's record differs from this one, or the call times out.
     Watch(Key, u64),
-    /// Join a record of a backup with what the cluster holds.
+    /// Merge a record from a backup into the cluster.
     Restore(Box<Restore>),
-    /// Tell which nodes are the homes of a key, and what each of them holds.
+    /// Report the homes of a key, and what each of them holds.
     Locate(Key),
-    /// Read the settings of every bucket for which somebody has set any; shard 0 only.
+    /// Read the settings of every configured bucket; shard 0 only.
     Buckets,
     /// Read the settings of a bucket.
     Bucket(String),
     /// Set a bucket's settings; shard 0 only.
     SetBucket(String, BucketSettings),
-    /// Tell what this node knows of itself and its peers.
+    /// Report the status of this node and its peers.
     Status,
-    /// Tell what each node has published about itself, as far as this node knows; shard 0 only.
+    /// Report what each node has published about itself, as far as this node knows; shard 0 only.
     Nodes,
     /// Show the ring as this node knows it: layouts, staged changes, nodes that ask to join, and each node's
     /// progress; shard 0 only.
     Ring,
     /// Stage a change of the ring; shard 0 only.
     Stage(Wanted),
-    /// Take back all staged changes; shard 0 only.
+    /// Discard all staged changes; shard 0 only.
     Unstage,
     /// Show what a commit of the staged changes would do; shard 0 only.
     Plan,
     /// Commit the plan that has this hash; shard 0 only.
     Commit(LayoutHash),
-    /// Commit the plan that has this hash, although a majority of the members is lost for good. This begins a new
-    /// lineage, which fences the old one; shard 0 only.
+    /// Commit the plan with this hash, although a majority of the members is permanently lost. This starts a new lineage, which fences the
+    /// old one; shard 0 only.
     ForceCommit(LayoutHash),
-    /// Call off all ring changes that are under way or waiting: commit a return to the layout that reads use; shard 0
-    /// only.
+    /// Cancel all running and pending ring changes, by committing a return to the layout that reads use; shard 0 only.
     Abort,
-    /// Order that the cluster uses the newest formats that this release knows. The node declines while a member is down
-    /// or could not read them; shard 0 only.
+    /// Switch the cluster to the newest formats that this release supports. Declined while a member is down or could not read them; shard 0
+    /// only.
     Upgrade,
     /// Set a user, or remove it (`None`); shard 0 only.
     SetUser(String, Option<Box<User>>),
@@ -116,8 +115,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether the request reads or writes clients' data. A node that is not a member refuses such requests, and
-    /// answers all others.
+    /// Whether the request reads or writes client data. A node that is not a member refuses these, but serves all others.
     pub fn is_of_data(&self) -> bool {
         use Request::{Copy, Get, GetString, List, Locate, Put, Restore, Run, SetBucket, SetString, Watch};
         matches!(self, Get(_) | Put(_) | GetString(_) | SetString(_) | Run(_) | Watch(..))
@@ -148,54 +146,52 @@ impl Request {
     }
 }
 
-/// The answer to a [`Request`]. Each variant names the requests that it answers.
+/// The response to a [`Request`]. Each variant names the requests that it belongs to.
 #[derive(Clone, Debug)]
 pub enum Response {
-    /// Answers `Get`.
+    /// For `Get`.
     Got(Box<Got>),
-    /// Answers `Put`.
+    /// For `Put`.
     Done(Box<Done>),
-    /// Answers `GetString`.
+    /// For `GetString`.
     Reply(Reply),
-    /// Answers `SetString`.
+    /// For `SetString`.
     Stored(Option<Receipt>),
-    /// Answers `Confirm`.
+    /// For `Confirm`.
     Confirmed(u8),
-    /// Answers `Run`.
+    /// For `Run`.
     Ran(Box<Ran>),
-    /// Answers `List`.
+    /// For `List`.
     Listed(Listed),
-    /// Answers `Copy`.
+    /// For `Copy`.
     Copied(Copied),
-    /// Answers `Watch` with the present tag; 0 if nobody knows it.
+    /// For `Watch`: the current tag, or 0 if it is unknown.
     Watched(u64),
-    /// Answers `Restore` with the number of nodes that have the record.
+    /// For `Restore`: the number of nodes that have the record.
     Restored(Acks),
-    /// Answers `Locate`.
+    /// For `Locate`.
     Located(Located),
-    /// Answers `Buckets`, in order of name.
+    /// For `Buckets`, sorted by name.
     Buckets(Vec<(String, BucketSettings)>),
-    /// Answers `Bucket` and `SetBucket` with the settings in force.
+    /// For `Bucket` and `SetBucket`: the current settings.
     Bucket(BucketSettings),
-    /// Answers `Status`.
+    /// For `Status`.
     Status(Box<Status>),
-    /// Answers `Nodes` with members and other nodes, in order of id.
+    /// For `Nodes`: members and other nodes, sorted by id.
     Nodes(Vec<NodeKnown>),
-    /// Answers `Ring`, `Stage`, `Unstage` and `Abort`.
+    /// For `Ring`, `Stage`, `Unstage` and `Abort`.
     Ring(Box<RingStatus>),
-    /// Answers `Plan`.
+    /// For `Plan`.
     Planned(Box<Planned>),
-    /// Answers `Commit` and `ForceCommit`.
+    /// For `Commit` and `ForceCommit`.
     Committed(Committed),
-    /// Answers `Transfers` and `PauseTransfers`.
+    /// For `Transfers` and `PauseTransfers`.
     Transfers(Box<TransfersStatus>),
-    /// Answers `Upgrade`, `SetUser` and `SetNotifications`: the change is durable here, and on its way to all nodes.
+    /// For `Upgrade`, `SetUser` and `SetNotifications`: the change is durable here, and is spreading to all nodes.
     Published,
-    /// Answers a change of the ring or of a user that the node did not carry out, or not fully. One sentence says why,
-    /// and what has changed if anything has.
+    /// For an admin operation that was not carried out, or only in part. The message says why, and what has changed, if anything.
     Declined(String),
-    /// Answers `Repair`, `RepairNow` and `Verify`. `RepairNow` and `Verify` begin work that continues after the
-    /// answer.
+    /// For `Repair`, `RepairNow` and `Verify`. The last two start work that continues after the response.
     Repair(Box<RepairStatus>),
     Failed(Box<Failure>),
 }
@@ -204,44 +200,44 @@ pub enum Response {
 #[derive(Clone, Debug)]
 pub struct Get {
     pub key: Key,
-    /// The number of nodes whose answers the read waits for; `None` leaves it to the bucket.
+    /// How many nodes must reply; `None` uses the bucket's setting.
     pub r: Option<Level>,
     /// How many of these nodes must be homes.
     pub pr: u8,
-    /// If set, the answer takes into account every write that this context covers, or the read fails. So a client
-    /// reads its own writes at any node.
+    /// If set, the result reflects every write that this context covers, or the read fails. This gives a client read-your-writes at any
+    /// node.
     pub min: Option<Context>,
-    /// Whether the answer should say which nodes were asked and when each of them answered.
+    /// Whether the response should list which nodes were asked and when each replied.
     pub explain: bool,
 }
 
 impl Get {
-    /// Makes a read that leaves all options to the bucket.
+    /// Creates a read with the bucket's default options.
     pub fn new(key: Key) -> Get {
         Get { key, r: None, pr: 0, min: None, explain: false }
     }
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct Got {
-    /// The joined records of the nodes that answered; empty if none of them holds the key.
+    /// The join of the records in the replies; empty if no node holds the key.
     pub record: Record,
     /// How the bucket shows siblings; see [`Record::view`].
     pub mode: Mode,
     /// The time by the coordinator's hybrid clock, in milliseconds since 1970. It decides which values have expired.
     pub now_ms: u64,
-    /// The context of this answer, which the client gives back with its next write of the key.
+    /// The context that the client passes back with its next write of the key.
     pub context: Context,
-    /// The number of homes and fallbacks that answered.
+    /// The number of homes and fallbacks that replied.
     pub acks: Acks,
     /// One line for each step of the read, if the request asked for them.
     pub explain: Vec<String>,
 }
 
 impl Got {
-    /// Whether a delete that has read this has nothing to do: the key shows no value, and none of it comes from an earlier
-    /// attempt at the delete.
+    /// Whether a delete that has read this result is a no-op: the key has no visible value, and no sibling comes from an earlier attempt of
+    /// the same delete.
     pub fn is_nothing_to_delete(&self, request: RequestId) -> bool {
         let is_there = matches!(self.record.view(self.mode, self.now_ms), View::One(_) | View::Siblings(_));
         !is_there && self.record.sibling_of(request).is_none()
@@ -259,9 +255,9 @@ pub struct ListPage {
     /// Only keys greater than this.
     pub after: Option<Bytes>,
     pub keys_max: u32,
-    /// Whether the records in the answer have their values. If not, all values are empty.
+    /// Whether to return the records' values. If not, all values are empty.
     pub values: bool,
-    /// The number of homes whose answers each page waits for; `None` leaves it to the bucket.
+    /// How many homes must reply for each page; `None` uses the bucket's setting.
     pub r: Option<Level>,
 }
 
@@ -284,24 +280,24 @@ pub struct CopyPage {
     pub partition: PartitionId,
     /// Only keys greater than this one, which begins with the name of its bucket.
     pub after: Option<Bytes>,
-    /// The greatest number of keys in the page. With 0 the page has at most one key, perhaps without its values.
+    /// The maximum number of keys in the page. With 0 the page has at most one key, perhaps without its values.
     pub keys_max: u32,
 }
 
-/// The answer to a [`CopyPage`].
+/// The result of a [`CopyPage`].
 #[derive(Clone, Debug)]
 pub struct Copied {
     /// Keys and their joined records, in order.
     pub entries: Vec<(Key, Record)>,
     /// The `after` of the next page; `None` if this page is the last.
     pub next_after: Option<Bytes>,
-    /// A hash of the writes to the partition that the answering homes had seen before they read; `None` if the homes
-    /// had not all seen the same writes. If a later copy shows the same hash, nothing was written in between.
+    /// A hash of the seen clock of the replying homes before they read, or `None` if their clocks differed. If a later copy has the same
+    /// hash, nothing was written to the partition in between.
     pub seen: Option<u64>,
 }
 
-/// A record of a backup. Homes do not take it for new: values that the cluster has overwritten or deleted since the
-/// backup do not come back (`docs/protocol.md#late-copies`).
+/// A record from a backup. It is not treated as a new write, so values that were overwritten or deleted since the backup do not come back
+/// (`docs/protocol.md#late-copies`).
 #[derive(Clone, Debug)]
 pub struct Restore {
     pub key: Key,

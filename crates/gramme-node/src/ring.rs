@@ -1,18 +1,22 @@
-//! How a node moves from one layout to the next while it serves. [`gramme_core::change`] has the rules,
-//! `docs/protocol.md#ring-changes` says why they are right, and `docs/membership.md` is for administrators.
+//! Ring changes: how a node moves from one layout to the next while it keeps serving. [`gramme_core::change`] has the rules,
+//! `docs/protocol.md#ring-changes` explains why they are correct, and `docs/membership.md` is for administrators.
 //!
 //! ```text
-//! stage     stages the changes that administrators want, and computes the plan that follows from them
-//! commit    the members settle one layout after the other, by Paxos
-//! steps     shard 0 reads what every node has reported, and takes the next step when it may
-//! install   a shard switches to the layouts that shard 0 hands it: it opens new homes and sets old ones aside
-//! leave     a former home offers its data to the homes, and deletes it once all of them have it
-//! transfers shows what a shard pulls and hands over
-//! upgrade   orders that the cluster uses newer formats, once every node can read them
-//! users     changes the users of the cluster
+//! stage           stages requested changes, and computes the resulting plan
+//! commit          the members agree on each layout in turn, by Paxos
+//! steps           shard 0 reads every node's progress, and takes the next step when it may
+//! install         a shard switches to the layouts from shard 0: it opens new replicas and retires old ones
+//! leave           a former home offers its data to the homes, and deletes it once all of them have it
+//! transfers       reports what a shard pulls and hands over
+//! status          reports the state of the ring
+//! cluster_gossip  spreads layouts, users, and what each node publishes about itself
+//! bucket_gossip   spreads bucket settings
+//! upgrade         switches the cluster to newer formats, once every node can read them
+//! users           changes the users of the cluster
+//! notifications   changes the keyspace notification setting
 //! ```
-//! A new home is filled by the same sessions as a home that has lost something ([`crate::heal::exchange`]): it pulls
-//! everything from every other home in any live layout.
+//! A new home is filled like one that has lost data ([`crate::heal::exchange`]): it pulls everything from every other home in any live
+//! layout.
 //!
 //! Invariant: a node stores its progress before it reports it, and reports a step only when all its shards have taken
 //! it. A node that is new or was away is the exception: it reports at once the layout that others read by

@@ -1,10 +1,8 @@
-//! The hash tree of one partition, which every write updates, and a second tree that a scan builds from the stored
-//! rows.
+//! The Merkle tree of one partition, which every write updates, and a second tree that a scan builds from the stored rows.
 //!
-//! The scan reads the rows page by page, as the engine shows them, while writes go on. If a write changes a key that
-//! the scan has passed, the new tree is updated at once. If the scan has not reached the key yet, the key counts as
-//! *touched*: its new hash is noted, and replaces the hash of what the page shows. So when the scan ends, the new tree
-//! has all writes, however long the scan took.
+//! The scan reads the rows from the engine page by page, while writes continue. A write to a key that the scan has passed updates the new
+//! tree immediately. A write to a key ahead of the scan marks it as *touched*: its new hash is recorded, and overrides the one in the page.
+//! So the new tree reflects all writes, however long the scan takes.
 
 use crate::env::Mono;
 use bytes::Bytes;
@@ -12,7 +10,7 @@ use gramme_core::merkle::{DEPTH_MAX, Item, Tree};
 use gramme_core::{Key, NodeId};
 use std::collections::BTreeMap;
 
-/// The hash tree of one partition, with the state of its scans and audits.
+/// The Merkle tree of one partition, with the state of its scans and audits.
 #[derive(Default)]
 pub(crate) struct Watched {
     tree: Option<Tree>,
@@ -24,7 +22,7 @@ pub(crate) struct Watched {
     pub(crate) audits: BTreeMap<NodeId, Audited>,
     /// When the last scan of the whole partition ended.
     pub(crate) scanned_at: Option<Mono>,
-    /// Whether a scan is to read the whole partition as soon as possible.
+    /// Whether a full scan has been requested.
     pub(crate) scan_wanted: bool,
     /// The number of rows in the last scan that could not be read or whose values fail their checksums.
     pub(crate) corrupt: u64,
@@ -81,9 +79,8 @@ impl Watched {
         (self.tree, self.scan, self.checkpointed) = (None, None, false);
     }
 
-    /// Returns the tree if it should be stored as the checkpoint: the stored checkpoint differs from the tree, and no
-    /// write has changed the tree since the last call. If `at_any_rate` is set, returns the tree even if it has changed
-    /// since then.
+    /// Returns the tree if it should be checkpointed: it differs from the stored checkpoint, and has not changed since the last call.
+    /// `even_busy` waives the second condition.
     pub(crate) fn take_checkpoint(&mut self, at_any_rate: bool) -> Option<&Tree> {
         let is_busy = std::mem::take(&mut self.dirty) && !at_any_rate;
         let tree = self.tree.as_ref().filter(|_| !self.checkpointed && !is_busy)?;
@@ -123,9 +120,8 @@ impl Watched {
         scan.cursor = last;
     }
 
-    /// Ends a scan after its last page. The new tree, folded to this depth, replaces the old one. But if some rows
-    /// could not be read (`whole` is `false`), the old tree stays, if there is one. Returns whether the two trees
-    /// differed.
+    /// Ends a scan after its last page. The new tree, folded to `depth`, replaces the old one, unless some rows were unreadable
+    /// (`is_intact` is `false`) and an old tree exists. Returns whether the two trees differed.
     pub(crate) fn scan_ends(&mut self, depth: u8, now: Mono, whole: bool) -> bool {
         let Some(scan) = self.scan.take() else { return false };
         (self.scanned_at, self.scan_wanted) = (Some(now), false);

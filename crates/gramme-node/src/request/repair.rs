@@ -25,7 +25,7 @@ pub struct PartitionRepair {
     pub partition: PartitionId,
     /// Whether this copy is complete, so that its "not found" counts.
     pub complete: bool,
-    /// The number of keys in the partition's hash tree; `None` until the tree has been built.
+    /// The number of keys in the partition's Merkle tree; `None` until the tree has been built.
     pub keys: Option<u64>,
     /// Milliseconds since this node last read the whole partition; `None` if it has not since the process started.
     pub scanned_ms: Option<u64>,
@@ -63,7 +63,7 @@ pub struct Verify {
     pub keys: u64,
     /// The number of rows that cannot be read, or whose values fail their checksums.
     pub corrupt: u64,
-    /// The number of partitions whose hash tree did not match their rows.
+    /// The number of partitions whose Merkle tree did not match their rows.
     pub mismatches: u64,
     /// The number of partitions that it could not read to the end.
     pub failed: usize,

@@ -8,7 +8,7 @@ use gramme_core::{LayoutHash, NodeId, PartitionId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A change of the ring that an administrator asks for. Nodes are given by name or id.
+/// A ring change that an administrator requests. Nodes are given by name or id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
     /// A node that asks to join becomes a member.
@@ -22,26 +22,25 @@ pub enum Wanted {
     /// A member hands over its data, and leaves.
     Leave {
         node: String,
-        /// Whether the member is lost for good. If so, no node waits for it, and data that only this member held is
-        /// lost too.
+        /// Whether the member is permanently lost. If so, no node waits for it, and data that only it held is lost too.
         lost: bool,
     },
     /// A node that asks to join takes a member's place.
     Replace {
-        /// The member that leaves. If it is down, it counts as lost for good.
+        /// The member that leaves. If it is down, it counts as permanently lost.
         old: String,
         /// The node that takes its place.
         new: String,
         /// Whether to replace the member even if it is up. It then hands over its data.
         force: bool,
     },
-    /// A node gets another share of the data.
+    /// Changes a node's share of the data.
     Weight {
         node: String,
         /// Its new share, relative to the others'; at least 1.
         weight: u32,
     },
-    /// A node gets another zone.
+    /// Moves a node to another zone.
     Zone {
         node: String,
         /// The new zone. Nodes that may fail together have the same zone.
@@ -56,11 +55,11 @@ pub struct HistoryItem {
     pub hash: LayoutHash,
     /// How many members the layout has.
     pub members: usize,
-    /// The names of the members that the layout before did not have.
+    /// The names of the members that this layout adds.
     pub came: Vec<String>,
-    /// The names of the members of the layout before that this one does not have.
+    /// The names of the members that this layout removes.
     pub went: Vec<String>,
-    /// The number of slots that have another home than in the layout before.
+    /// The number of slots whose home differs from the previous layout.
     pub moved: usize,
     /// The version of the earlier layout that this layout restores; 0 if it restores none.
     pub back_to: u64,
@@ -94,7 +93,7 @@ pub struct RingStatus {
     pub step: Step,
     /// The nodes that this step waits for.
     pub awaited: BTreeSet<NodeId>,
-    /// How far this node and each member have come with the ring change, in order of id.
+    /// The progress of this node and each member in the ring change, sorted by id.
     pub progress: Vec<(NodeId, Progress)>,
     /// The changes that are staged and not committed, in order of node.
     pub staged: Vec<StagedItem>,
@@ -106,8 +105,7 @@ pub struct RingStatus {
     /// Whether this node was removed, and has nothing left to hand over. If the node's own data directory does not
     /// know of the removal, the node believes its peers.
     pub is_decommissioned: bool,
-    /// A number under which this node knows two different layouts, if there is one. That must never happen, and is an
-    /// alarm.
+    /// A layout number for which this node knows two different layouts. That must never happen, and raises an alarm.
     pub contradiction: Option<Decree>,
     /// The history, oldest first.
     pub history: Vec<HistoryItem>,
@@ -119,8 +117,7 @@ pub struct Planned {
     pub plan: Plan,
     /// The number of the layout that the plan changes.
     pub after: Decree,
-    /// The smallest number of homes that any partition keeps from one layout to the next, not counting homes that
-    /// this node takes for down.
+    /// The smallest number of homes that any partition keeps from one layout to the next, not counting homes that this node considers down.
     pub live_homes_kept: usize,
     /// The smallest number of zones over which any partition is spread, before and after the commit.
     pub zones: (usize, usize),
@@ -167,7 +164,7 @@ pub struct TransfersStatus {
     pub paused: bool,
     /// The bytes that this shard has pulled since the process started.
     pub bytes: u64,
-    /// The bytes per second that this shard has pulled lately.
+    /// The recent pull rate of this shard, in bytes per second.
     pub bytes_per_s: u64,
 }
 
@@ -176,7 +173,6 @@ pub struct TransfersStatus {
 pub struct NodeKnown {
     pub node: NodeId,
     pub fact: NodeFact,
-    /// How long ago the node said this, usually when it started. The age is right only if the clocks of both nodes
-    /// are.
+    /// How long ago the node published this, usually at its start. Accurate only if both nodes' clocks are.
     pub age: Duration,
 }

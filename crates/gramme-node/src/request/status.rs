@@ -14,7 +14,7 @@ pub struct Status {
     /// Whether every home replica of this shard is complete, so that its "not found" counts.
     pub complete: bool,
     pub directory: DataState,
-    /// Partitions whose copy here has lost something, and is not yet complete again.
+    /// Partitions whose local replica has lost data, and is not yet complete again.
     pub refilling: Vec<Refilling>,
     /// The number of home replicas here that are being filled for the first time, because the ring changes.
     pub filling: usize,
@@ -38,7 +38,7 @@ pub struct Status {
     pub disk_stalls: bool,
     /// How background work is paced, and why.
     pub admission: AdmissionStatus,
-    /// Whether the disk has no room and this shard refuses all writes but deletes until it has.
+    /// Whether the disk is full, so that this shard refuses all writes except deletes.
     pub full: bool,
     /// The number of rows whose stored bytes cannot be read, and have not yet been overwritten with what the other
     /// homes hold.
@@ -58,11 +58,10 @@ pub struct Status {
     pub locks: usize,
     /// How long ago this shard's home partitions were audited.
     pub audits: AuditsStatus,
-    /// The buckets with keys that have several values, in order of name. Of the homes of a key only the first that is up
-    /// counts it.
+    /// The buckets that have keys with siblings, sorted by name. Only a key's first reachable home counts it.
     pub conflicts: Vec<BucketConflicts>,
-    /// A few large collections that change often, those with the highest product of size and pace first. Of the homes of a
-    /// key only the first that is up names it.
+    /// A few large collections that change often, sorted by size times change rate, highest first. Only a key's first reachable home lists
+    /// it.
     pub busy: Vec<BusyCollection>,
 }
 
@@ -77,12 +76,12 @@ pub struct BusyCollection {
     pub changes_per_s: f64,
 }
 
-/// The keys of a bucket that have several values, as far as a shard has met them since it started.
+/// Counts a bucket's keys with siblings, among those that a shard has encountered since it started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketConflicts {
     pub bucket: String,
     pub keys: usize,
-    /// The number of keys that have at least four fifths as many values as the bucket allows.
+    /// The number of keys that have reached 80 % of the bucket's sibling limit.
     pub crowded: usize,
 }
 
@@ -123,53 +122,51 @@ pub struct PeerStatus {
     pub connected: bool,
     /// Whether this node asks the peer first, last, or not at all.
     pub health: Health,
-    /// Whether the peer last reported that it has no complete copy. Reads do not count the answers of such a peer.
+    /// Whether the peer last reported that it has no complete replica. Its replies do not count for reads.
     pub incomplete: bool,
     /// Whether the peer is suspect because it is much slower than other peers in its zone, or fails where they do
     /// not.
     pub degraded: bool,
-    /// The median of its answer times, in microseconds; 0 if none were measured.
+    /// Its median latency, in microseconds; 0 if none was measured.
     pub p50_us: u64,
-    /// The 99th percentile of its answer times, in microseconds; 0 if none were measured.
+    /// Its 99th percentile latency, in microseconds; 0 if none was measured.
     pub p99_us: u64,
 }
 
-/// This node's own opinion of a peer; membership never depends on it.
+/// This node's own view of a peer; membership never depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// The peer answers.
+    /// The peer replies.
     Up,
-    /// The peer answers late or not always, so this node asks it last.
+    /// The peer replies late or unreliably, so this node asks it last.
     Suspect,
-    /// The peer does not answer, so another node takes its place.
+    /// The peer does not reply, so another node takes its place.
     Down,
 }
 
-/// Figures about the hints that a shard keeps for homes, for administrators.
+/// Statistics about the hints that a shard keeps for homes, for administrators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HintsStatus {
     /// The number of hints: keys of which this shard keeps a version for some home.
     pub hints: u64,
     pub bytes: u64,
-    /// The bytes that the hints may take.
+    /// The size limit for hints.
     pub bytes_max: u64,
     pub stores: usize,
     /// The age of the oldest hint store, in milliseconds; 0 if there is none.
     pub oldest_ms: u64,
-    /// Whether the hints take so many bytes that an administrator should look:
-    /// [`gramme_core::limits::HINTS_ALARM_PERCENT`] of `bytes_max`, or more.
+    /// Whether the hints have reached [`gramme_core::limits::HINTS_ALARM_PERCENT`] of `bytes_max`, and need an administrator's attention.
     pub alarm: bool,
 }
 
-/// The figures of the controller that paces background work, for administrators.
+/// Statistics of the controller that paces background work, for administrators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AdmissionStatus {
     /// The bytes per second that background work may read, write and send.
     pub budget_bytes_per_s: u64,
     /// The bytes per second that background work was granted over the last minute.
     pub drawn_bytes_per_s: u64,
-    /// The 99th percentile of the times of clients' requests over the last minute, in microseconds; 0 if there
-    /// were none.
+    /// The 99th percentile latency of client requests over the last minute, in microseconds; 0 if there were none.
     pub foreground_p99_us: u64,
     /// The value of `foreground_p99_us` beyond which the controller cuts the budget, in microseconds.
     pub limit_us: u64,
@@ -183,13 +180,13 @@ pub struct AdmissionStatus {
 /// and at one other home. These two copies are called a pair.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AuditsStatus {
-    /// For the pair that has waited longest: milliseconds since an audit last found both copies the same, or since
-    /// the start of the process if none has. 0 if there are no pairs.
+    /// The longest time since any pair was last verified as equal, in milliseconds. A pair that never was counts from the start of the
+    /// process. 0 if there are no pairs.
     pub oldest_ms: u64,
-    /// The same without the pairs that no audit has found the same since the start. `None` if there are no others.
+    /// The same, among only the pairs verified since the start. `None` if there are none.
     pub verified_ms: Option<u64>,
     pub pairs: usize,
-    /// The number of pairs whose copies no audit has found the same since the start of the process.
+    /// The number of pairs that have not been verified since the start of the process.
     pub missing: usize,
     /// The number of pairs whose copies still differed after their last audit.
     pub different: usize,

@@ -1,6 +1,5 @@
-//! Spreads bucket settings. Each second a node sends a digest to one random peer, and the whole map if the
-//! two differ. After a change it tells all peers at once. Maps merge in any order. Shard 0 does this for its
-//! process and tells the other shards.
+//! Gossip for bucket settings. Every second a node sends a digest to one random peer, and the two exchange their full maps if they differ.
+//! A change is pushed to all peers immediately. Maps merge in any order. Shard 0 does this for its process, and notifies the other shards.
 
 use crate::env::Fact;
 use crate::shard::Node;
@@ -18,14 +17,14 @@ pub(crate) fn greet(node: &Node, peer: NodeId) {
     tell(node, peer, PeerRequest::BucketsDigest { digest });
 }
 
-/// Takes the digest of a peer's settings. If this node's digest differs, both nodes send each other all settings.
+/// Handles a peer's digest. If it differs from this node's, the two exchange all settings.
 pub(crate) fn compare(node: &Node, peer: NodeId, digest: u64) {
     if node.0.buckets.borrow().digest() != digest {
         send_all(node, peer, true);
     }
 }
 
-/// Takes the settings that a peer has sent.
+/// Merges the settings that a peer has sent.
 pub(crate) fn receive(node: &Node, from: NodeId, facts: Vec<(String, BucketFact)>, reply: bool) {
     let n = node.layout().n();
     let changed: Vec<(String, BucketFact)> = {
@@ -38,8 +37,7 @@ pub(crate) fn receive(node: &Node, from: NodeId, facts: Vec<(String, BucketFact)
         facts.into_iter().filter(is_sound).collect()
     };
     for (_, fact) in &changed {
-        // If the stamp is too far ahead, this node's clock does not follow it. The settings are taken all the
-        // same.
+        // This node's clock does not follow a stamp that is too far ahead, but the settings are still accepted.
         node.0.hlc.borrow_mut().observe(fact.stamp, node.0.env.time_ms());
     }
     if !changed.is_empty() {
@@ -53,7 +51,7 @@ pub(crate) fn receive(node: &Node, from: NodeId, facts: Vec<(String, BucketFact)
     }
 }
 
-/// Sets a bucket's settings, durably, and tells everyone.
+/// Sets a bucket's settings durably, and sends them to all shards and peers.
 pub(crate) async fn set_bucket(
     node: &Node,
     name: &str,
@@ -66,8 +64,7 @@ pub(crate) async fn set_bucket(
             "{BUCKETS_MAX} buckets have settings already, which is the most allowed"
         )));
     }
-    // The node that last set this bucket may have had a clock far ahead. Without a later stamp its settings
-    // would win for ever.
+    // The node that last set this bucket may have had a clock far ahead. Without a later stamp, its settings would win forever.
     let before = node.0.buckets.borrow().facts().find(|fact| fact.0 == name).map(|fact| fact.1.stamp);
     let stamp = node.stamp_after(before.unwrap_or_default());
     let fact = BucketFact { settings, stamp, author: node.id() };
@@ -93,7 +90,6 @@ fn send_all(node: &Node, peer: NodeId, reply: bool) {
 /// Sends a peer a message that may be lost, because a later exchange makes up for it.
 pub(crate) fn tell(node: &Node, peer: NodeId, request: PeerRequest) {
     let deadline = node.0.env.now() + Duration::from_millis(GOSSIP_MS);
-    // A message to a peer that is away is lost. Nodes compare what they know whenever they connect, so the
-    // peer catches up then.
+    // A message to a disconnected peer is lost, but the peer catches up when it reconnects.
     let _ = node.0.routes.tell(peer, Message::NO_PARTITION, request, deadline);
 }

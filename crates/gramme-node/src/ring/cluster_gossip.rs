@@ -1,16 +1,16 @@
-//! Spreads what each node publishes about itself to all others, without a central node (the paper, 4.8.2). Each
-//! second a node sends a digest to one random peer, and it sends news at once to a few. [`gramme_core::gossip`]
-//! merges entries and finds differences; this module decides whom to tell and what to accept.
+//! Gossip for cluster state, such as what each node publishes about itself (the paper, 4.8.2). Every second a node sends a digest to one
+//! random peer, and it pushes new entries to a few peers immediately. [`gramme_core::gossip`] merges entries and finds differences; this
+//! module decides whom to send them to and what to accept.
 //!
-//! Invariant: an entry is durable here before this node passes it on, shows it or acts on it. One task takes entries
-//! one after the other, so the row of a name always holds the entry that won the merge.
+//! Invariant: an entry is durable here before this node forwards it, shows it or acts on it. A single task applies the entries in sequence,
+//! so the row of a name always holds the entry that won the merge.
 //!
 //! The entries that a node publishes about itself contain a random number, which is new at every start. If a peer
 //! knows a later entry, from an earlier process or from another node with the same id, this node publishes its own
 //! again with a later stamp.
 //!
-//! A node refuses entries that it cannot read or that are stamped too far ahead, what others say of this node,
-//! layouts without their proof, and entries about nodes that were removed long ago.
+//! A node refuses entries that are unreadable or stamped too far ahead, entries about itself from other nodes, layouts without their proof,
+//! and entries about nodes that were removed long ago.
 
 use crate::probe::Probe;
 use crate::ring::{bucket_gossip, commit, notifications, steps, upgrade, users};
@@ -24,9 +24,8 @@ use gramme_core::limits::{GOSSIP_MS, GOSSIP_PUSHES, REMOVED_KNOWN_VERSIONS, STAG
 use gramme_wire::{PeerRequest, Reconcile};
 use std::time::Duration;
 
-/// Sends a digest to one random peer each second. While this node has never heard of some member, it sends the digest
-/// to all peers, because a new cluster begins without that member only once the peers agree that nobody has heard of
-/// it. Bucket settings have a gossip of their own, in the same rounds.
+/// Sends a digest to one random peer every second. While some member has never been heard from, it goes to all peers, because a new cluster
+/// starts without that member only once they all agree on that. Bucket settings are gossiped separately, in the same rounds.
 pub(crate) async fn for_ever(node: Node) {
     let env = node.0.env.clone();
     loop {
@@ -85,7 +84,7 @@ pub(crate) async fn take_for_ever(node: Node) {
     }
 }
 
-/// Merges those entries into `news` that are new and believable, and layouts also into `chain`. Returns these entries.
+/// Merges the new and valid entries into `updated`, and layouts also into `chain`. Returns those entries.
 fn take(
     node: &Node,
     mut arrived: Vec<(Name, Entry)>,
@@ -159,10 +158,10 @@ fn forget_the_past(news: &mut Gossip, chain: &mut Chain) -> Vec<Name> {
     forgotten
 }
 
-/// Publishes entries that an administrator wants: stores them durably, and tells everyone.
+/// Publishes the entries of an admin operation: stores them durably, and gossips them.
 pub(crate) async fn publish(node: &Node, entries: Vec<(Name, Entry)>) -> Result<(), String> {
     if !entries.iter().cloned().all(|(name, entry)| node.0.cluster.keep(name, entry)) {
-        return Err("this node has as much news as it can hold: try again".to_string());
+        return Err("this node's gossip queue is full: try again".to_string());
     }
     let is_known = || {
         let known = node.0.cluster.known();
@@ -170,7 +169,7 @@ pub(crate) async fn publish(node: &Node, entries: Vec<(Name, Entry)>) -> Result<
     };
     let until = node.0.env.now() + Duration::from_millis(STAGE_MS);
     node.until(until, &node.0.ring_change.news, is_known).await.ok_or_else(|| {
-        "the change could not be made durable here in time: it may or may not be made, look again".to_string()
+        "the change could not be made durable here in time: it may or may not take effect, check again".to_string()
     })
 }
 
@@ -180,7 +179,7 @@ pub(crate) fn greet(node: &Node, peer: NodeId) {
     tell(node, peer, Reconcile::Digest { digest });
 }
 
-/// Takes one step of a comparison with a peer. Answers with the next step, if there is a difference.
+/// Handles one step of a reconciliation with a peer. Replies with the next step, if there is a difference.
 pub(crate) fn hear(node: &Node, from: NodeId, step: Reconcile) {
     // Peers send gossip to shard 0. Only a peer that runs another program would send it to another shard.
     if node.0.options.shard != 0 {
@@ -215,7 +214,7 @@ pub(crate) fn hear(node: &Node, from: NodeId, step: Reconcile) {
     }
 }
 
-/// Takes an entry that a peer has sent.
+/// Validates an entry from a peer, and queues it to be stored.
 fn consider(node: &Node, name: Name, entry: Entry) {
     let gossip = &node.0.cluster;
     if !gossip.known().is_news(&name, &entry) {
@@ -235,9 +234,8 @@ fn consider(node: &Node, name: Name, entry: Entry) {
     }
 }
 
-/// Publishes this node's entries about itself again, with a later stamp than another process has used under this
-/// node's id. This happens at most once a second, because two nodes that run under one id would answer each other for
-/// ever.
+/// Republishes this node's own entries with a later stamp, if another process has used a newer one under its id. This happens at most once
+/// a second, because two nodes with the same id would otherwise overwrite each other in a tight loop.
 fn say_again_if_outdone(node: &Node) {
     let gossip = &node.0.cluster;
     if let Some((outdone, theirs)) = gossip.progress_outdone.take() {

@@ -1,9 +1,8 @@
-//! Commits layouts. The members of the last layout settle the next one by single-decree Paxos
-//! ([`gramme_core::paxos`]), and the node that proposed it tells everyone the result with its proof. Only
-//! administrators wait for that; reads and writes never do.
+//! Commits layouts. The members of the last layout agree on the next one by single-decree Paxos ([`gramme_core::paxos`]), and the proposer
+//! gossips the result with its proof. Only administrators wait for that; reads and writes never do.
 //!
-//! Invariant: an acceptor stores its answer durably before it sends it. An acceptor that may have forgotten an
-//! answer gives none until the decree that was open is settled.
+//! Invariant: an acceptor makes its vote durable before it replies. An acceptor that may have forgotten a vote abstains until the decree
+//! that was open is settled.
 
 use super::stage;
 use crate::data_state::DataState;
@@ -35,7 +34,7 @@ pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, S
             Err(why) if layouts.is_empty() => return Err(why),
             Err(why) => {
                 return Err(format!(
-                    "{} of the plan's {} layouts were committed and are being gone to; then {why}; what is left is in the next `gramme cluster plan`",
+                    "{} of the plan's {} layouts were committed and are being applied; then {why}; what is left is in the next `gramme cluster plan`",
                     layouts.len(),
                     planned.plan.chain().len()
                 ));
@@ -45,7 +44,7 @@ pub(crate) async fn commit(node: &Node, hash: LayoutHash) -> Result<Committed, S
     Ok(Committed { layouts })
 }
 
-/// Begins a new lineage with the plan that has this hash, because a majority of the members is lost for good.
+/// Starts a new lineage with the plan that has this hash, because a majority of the members is permanently lost.
 pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, String> {
     let _turn = Turn::take(node)?;
     let planned = agreed(node, hash)?;
@@ -61,7 +60,7 @@ pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, St
     let lost: usize = planned.plan.last().removed().len().saturating_sub(head.removed().len());
     if head.members().len().saturating_sub(lost) > 2 * there {
         return Err(
-            "the plan keeps members that do not answer: stage the leave of each with --lost first, or they would go on by the old lineage".to_string(),
+            "the plan keeps members that do not answer: stage the leave of each with --lost first, or they would continue with the old lineage".to_string(),
         );
     }
     let mut layouts = Vec::new();
@@ -74,7 +73,7 @@ pub(crate) async fn force(node: &Node, hash: LayoutHash) -> Result<Committed, St
     Ok(Committed { layouts })
 }
 
-/// Calls off ring changes: commits a return to the layout that reads use.
+/// Cancels ring changes, by committing a return to the layout that reads use.
 pub(crate) async fn abort(node: &Node) -> Result<(), String> {
     let _turn = Turn::take(node)?;
     stage::may_change(node)?;
@@ -98,8 +97,8 @@ pub(crate) async fn abort(node: &Node) -> Result<(), String> {
     settle(node, &layout).await.map(|_| ())
 }
 
-/// Declares a removed node lost for good, so that no node waits for what it has yet to hand over. No replica moves, so
-/// this needs no plan: the members settle the layout at once.
+/// Declares a removed node permanently lost, so that no node waits for it to hand over its data. No replica moves, so this needs no plan
+/// and is committed immediately.
 pub(crate) async fn give_up(node: &Node, lost: NodeId) -> Result<(), String> {
     let _turn = Turn::take(node)?;
     let (_, head) = stage::head(node);
@@ -132,14 +131,14 @@ fn agreed(node: &Node, hash: LayoutHash) -> Result<crate::request::Planned, Stri
     let planned = stage::planned(node)?;
     if planned.plan.hash() != hash {
         return Err(
-            "what is staged, or the layout that it follows, has changed since that plan: nothing was committed; look again with `gramme cluster plan`".to_string(),
+            "what is staged, or the layout that it follows, has changed since that plan: nothing was committed; check again with `gramme cluster plan`".to_string(),
         );
     }
     let chain = node.0.ring_change.chain.borrow();
     let waiting = chain.line().filter(|(decree, _)| *decree > node.live().newest_decree()).count();
     if waiting + planned.plan.chain().len() > WAITING_MAX {
         return Err(format!(
-            "{waiting} layouts are committed already and wait to be gone to, and {WAITING_MAX} may: wait, or call them off with `gramme cluster abort`"
+            "{waiting} layouts are committed already and wait to be applied, and the limit is {WAITING_MAX}: wait, or cancel them with `gramme cluster abort`"
         ));
     }
     Ok(planned)
@@ -156,7 +155,7 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
     let settled = node.0.ring_change.chain.borrow().settled();
     let members: Vec<NodeId> = stage::head(node).1.members().iter().map(|member| member.id).collect();
     if settled.hash != layout.parent() {
-        return Err("another layout was committed meanwhile: nothing of this was; look again with `gramme cluster plan`".to_string());
+        return Err("another layout was committed meanwhile: this one was not; check again with `gramme cluster plan`".to_string());
     }
     let own = Proposal { hash: layout.hash(), bytes: layout.encode().into() };
     let proposer = Proposer::new(settled, &members, own, node.id(), node.0.env.random())
@@ -170,18 +169,18 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
         }
         Outcome::AnotherWasChosen { proposal, certificate } => {
             let layout = Layout::decode(&proposal.bytes)
-                .map_err(|_| format!("what was chosen for {decree} is no layout: somebody must look"))?;
+                .map_err(|_| format!("what was chosen for {decree} is not a valid layout: an administrator must investigate"))?;
             publish(node, &Link { decree, layout, cause: Cause::Chosen(certificate) }).await?;
             Err(format!(
-                "another administrator's plan was committed first, as {decree}: nothing of this was; look again with `gramme cluster plan`"
+                "another administrator's plan was committed first, as {decree}: this one was not; check again with `gramme cluster plan`"
             ))
         }
         Outcome::Settled(other) => Err(format!(
-            "another plan was committed first, as {}, which this node has yet to learn: nothing of this was; look again with `gramme cluster plan`",
+            "another plan was committed first, as {}, which this node has yet to learn: this one was not; check again with `gramme cluster plan`",
             other.decree
         )),
         Outcome::OtherParent(from, other) => Err(format!(
-            "{} knows another layout under the number of {}, which no sound cluster has: nothing was committed; somebody must look, see `gramme cluster history` at both",
+            "{} knows another layout under the number of {}, which must never happen: nothing was committed; investigate with `gramme cluster history` at both",
             node.name_of(from),
             other.decree
         )),
@@ -198,7 +197,7 @@ async fn settle(node: &Node, layout: &Layout) -> Result<Decree, String> {
     }
 }
 
-/// Makes one proposal, from its first question to its outcome.
+/// Runs one proposal to its outcome.
 async fn propose(node: &Node, mut proposer: Proposer) -> Outcome {
     let env = node.0.env.clone();
     let end = env.now() + Duration::from_millis(COMMIT_MS);
@@ -225,7 +224,7 @@ fn ask(node: &Node, gather: &Gather, to: &[NodeId], request: &Request) {
     }
 }
 
-/// Takes the members' answers to one question. Returns `None` if the proposer must ask its next question.
+/// Collects the members' replies to one request. Returns `None` if the proposer must send its next request.
 async fn hear(node: &Node, proposer: &mut Proposer, gather: &mut Gather, until: Mono) -> Option<Outcome> {
     let env = node.0.env.clone();
     loop {
@@ -234,7 +233,7 @@ async fn hear(node: &Node, proposer: &mut Proposer, gather: &mut Gather, until: 
             Heard::Answer(..) => continue,
             Heard::Time => return None,
             Heard::Exhausted => {
-                // This node asks the members that it could not reach again after a pause.
+                // Pauses before retrying the unreachable members.
                 env.sleep_until(until.min(env.now() + ASK_PAUSE)).await;
                 return None;
             }
@@ -253,7 +252,7 @@ async fn hear(node: &Node, proposer: &mut Proposer, gather: &mut Gather, until: 
     }
 }
 
-/// Sends a member the layouts that it has not learned. The next question goes to that member too.
+/// Sends a member the layouts that it has not learned. The next request goes to that member too.
 fn teach(node: &Node, who: NodeId, settled: Settled) {
     let known = node.0.cluster.known();
     let lacks =
@@ -263,7 +262,7 @@ fn teach(node: &Node, who: NodeId, settled: Settled) {
     crate::ring::bucket_gossip::tell(node, who, body);
 }
 
-/// Stores a link at this node, durably, and tells everyone.
+/// Stores a link durably at this node, and gossips it.
 async fn publish(node: &Node, link: &Link) -> Result<(), String> {
     let (name, entry) = link.entry();
     let _room = node.0.cluster.keep(name, entry);
@@ -281,7 +280,7 @@ async fn publish(node: &Node, link: &Link) -> Result<(), String> {
     })
 }
 
-/// Answers a proposer as an acceptor. This node's own questions and those of peers go to the same acceptor.
+/// Handles a Paxos request as an acceptor. Local and remote requests go to the same acceptor.
 pub(crate) async fn answer(node: &Node, request: &Request) -> PeerReply {
     if node.0.options.shard != 0 || !is_proposable(request) {
         return refused(Reason::Invalid("this is no layout that could be committed".to_string()));
@@ -304,7 +303,7 @@ pub(crate) async fn answer(node: &Node, request: &Request) -> PeerReply {
     };
     match kept {
         Ok(()) => PeerReply::Paxos(Box::new(reply)),
-        // The vote may or may not be on the disk, so this member votes no more on this decree.
+        // The vote may or may not be on disk, so this member abstains for the rest of this decree.
         Err(cause) => {
             *node.0.ring_change.acceptor.borrow_mut() = None;
             refused(crate::store::disk(cause))
@@ -329,10 +328,9 @@ pub(crate) fn forget(node: &Node) {
     let _ = node.0.store.append_plain([(rows::node_row(KIND_ACCEPTOR, &[]), FORGOT.into())]);
 }
 
-/// Finds out, for a member that lost its votes, from which decree on it may vote again. A vote counted only if a
-/// majority voted too, and each of those members knew every earlier decree to be settled. Any majority of the
-/// other members includes one of them. So this member's last vote was at most for the decree after the highest
-/// that such a majority knows.
+/// For a member that has lost its votes, determines from which decree it may vote again. A vote counted only if a majority voted too, and
+/// each of those members knew that every earlier decree was settled. Any majority of the other members includes one of them. So this
+/// member's last vote was at most for the decree after the highest that such a majority knows.
 pub(crate) async fn recover_for_ever(node: Node) {
     let env = node.0.env.clone();
     loop {
@@ -359,7 +357,7 @@ pub(crate) async fn recover_for_ever(node: Node) {
     }
 }
 
-/// Asks the other members for the last decree that they know to be settled. Only members that may vote answer.
+/// Asks the other members for the last decree that they know to be settled. Only members that may vote report one.
 async fn heads_of(node: &Node, members: &[NodeId]) -> Vec<Decree> {
     let until = node.0.env.now() + Duration::from_millis(COMMIT_ASK_MS);
     let others: Vec<NodeId> = members.iter().copied().filter(|&id| id != node.id()).collect();
@@ -380,8 +378,8 @@ async fn heads_of(node: &Node, members: &[NodeId]) -> Vec<Decree> {
     heads
 }
 
-/// Tells this member's acceptor what is settled. If the acceptor was lost, a new one begins with the first decree
-/// on which this member cannot have voted.
+/// Updates this member's acceptor with what is settled. If the acceptor was lost, a new one starts at the first decree on which this member
+/// cannot have voted.
 pub(crate) fn learn(node: &Node, now: Settled) {
     let mut acceptor = node.0.ring_change.acceptor.borrow_mut();
     let may_begin = node.0.ring_change.silent_until.get().is_some_and(|until| now.decree >= until);
@@ -401,5 +399,5 @@ pub(crate) fn learn(node: &Node, now: Settled) {
 const FORGOT: &[u8] = b"forgot";
 const ASK_PAUSE: Duration = Duration::from_millis(100);
 const STAND_BACK_MS: u64 = 40;
-/// The greatest number of committed layouts to which this node has not yet begun to move.
+/// The maximum number of committed layouts to which this node has not yet begun to move.
 const WAITING_MAX: usize = 64;

@@ -1,9 +1,8 @@
-//! Switches a shard to new layouts. The shard first opens its new homes, durably. Then it changes its layouts and its
-//! homes together, in one moment. If the node is no longer a home of a partition, the shard keeps the data until all
-//! homes have it ([`super::leave`]).
+//! Switches a shard to new layouts. The shard first opens its new replicas, durably, and then swaps its layouts and replicas atomically. If
+//! the node is no longer a home of a partition, the shard keeps the data until all homes have it ([`super::leave`]).
 //!
-//! Invariant: whatever layouts a request uses, the home replicas that these layouts assign to this shard are open.
-//! While the disk has no room or cannot be read, the shard waits.
+//! Invariant: whichever layouts a request uses, the replicas that they assign to this shard are open. While the disk is full or unreadable,
+//! the shard waits.
 
 use crate::env::Fact;
 use crate::heal::exchange;
@@ -18,7 +17,7 @@ use gramme_storage::EngineError;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Switches to the layouts that are handed to the shard, one set after the other.
+/// Installs each set of layouts that the shard receives, in order.
 pub(crate) async fn for_ever(node: Node) {
     let switch = &node.0.layout_switch;
     loop {
@@ -73,8 +72,8 @@ async fn once_possible<T>(
     }
 }
 
-/// Has a replica pull everything again and forgets its hash tree, because it has missed writes. The replica's own row
-/// is written first, so that a crash never leaves a tree without a replica.
+/// Makes a replica that has missed writes pull everything again, and drops its Merkle tree. The replica's own row is written first, so that
+/// a crash never leaves a tree without a replica.
 fn begin_anew(node: &Node, replica: &Replica) -> Result<(), EngineError> {
     replica.begin_filling()?;
     node.0.store.append_plain([node.0.trees.forget(replica.partition())]).map(drop)
@@ -96,8 +95,7 @@ async fn acquire(node: &Node, partition: PartitionId) -> Result<Rc<Replica>, Eng
     begun.map(|()| replica)
 }
 
-/// Changes the layouts and the home replicas together, in one moment. Returns how many home replicas were added and
-/// how many removed.
+/// Swaps the layouts and the replicas atomically. Returns how many replicas were added and how many removed.
 fn change_over(node: &Node, live: Rc<Live>, fresh: Vec<(PartitionId, Rc<Replica>)>) -> (usize, usize) {
     let (me, came) = (node.id(), fresh.len());
     node.0.homes.borrow_mut().extend(fresh);
@@ -119,7 +117,7 @@ fn change_over(node: &Node, live: Rc<Live>, fresh: Vec<(PartitionId, Rc<Replica>
     (came, gone.len())
 }
 
-/// Tells shard 0 how far this shard has switched to new layouts, if that has changed.
+/// Reports this shard's progress with the new layouts to shard 0, if it has changed.
 pub(crate) fn report(node: &Node) {
     let switch = &node.0.layout_switch;
     let live = node.live();

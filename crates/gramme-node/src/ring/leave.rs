@@ -1,14 +1,11 @@
-//! When a node is no longer a home of a partition, it keeps the partition's data and offers it to every home, as it
-//! offers hints. It deletes the data once each home has durably seen all of it (`docs/protocol.md#ring-changes`).
-//! Writes went to both old and new homes, so the homes usually have everything already, and one question to each is
-//! enough.
+//! Hands over the data of partitions of which this node is no longer a home. The node offers the data to every home, as it does hints, and
+//! deletes it once each has durably seen all of it (`docs/protocol.md#ring-changes`). Writes went to both old and new homes, so the homes
+//! usually have everything already, and one request to each is enough.
 //!
-//! Before the first offer the node reads all rows and adds what they show to its seen clock. That clock may have
-//! forgotten single dots above a hole. Without this step the node could delete such a write before any home has
-//! it.
+//! Before the first offer, the node scans all rows and adds their dots to its seen clock, which may have forgotten individual dots above a
+//! hole. Otherwise it could delete such a write before any home has it.
 //!
-//! Invariant: a node deletes nothing before every home has said, from its own durable seen clock, that it has all of
-//! the data.
+//! Invariant: nothing is deleted before every home has confirmed, from its own durable seen clock, that it has all of the data.
 //!
 //! The node sends no frontier with the data that it keeps. So values that the homes know to be deleted stay deleted.
 
@@ -30,7 +27,7 @@ use gramme_wire::{PeerReply, PeerRequest};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Hands over the data of all former homes, round after round, for as long as the shard lives.
+/// Hands over the data of all former homes in rounds, forever.
 pub(crate) async fn for_ever(node: Node) {
     let env = node.0.env.clone();
     loop {
@@ -86,8 +83,7 @@ async fn hand_over(node: &Node, partition: PartitionId, former: &Rc<FormerHome>)
     Ok(())
 }
 
-/// Offers the data to every reachable home that has not yet confirmed it. The home pulls what it lacks before it
-/// answers.
+/// Offers the data to every reachable home that has not yet confirmed it. The home pulls what it lacks before it replies.
 async fn offer(node: &Node, partition: PartitionId, former: &FormerHome) {
     let there = |home: &NodeId| node.health(*home) != Health::Down && !node.is_silent(*home);
     let lacking = former.lacking(&node.live().homes(partition)).into_iter().filter(there).collect::<Vec<_>>();

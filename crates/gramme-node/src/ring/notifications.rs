@@ -1,4 +1,4 @@
-//! Changes the cluster's setting for keyspace notifications. It is an entry of gossip, so the later of two changes counts.
+//! Changes the cluster's keyspace notification setting. It is a gossip entry, so the last write wins.
 
 use crate::peers::Step;
 use crate::ring::cluster_gossip;
@@ -11,7 +11,7 @@ use gramme_core::notifications::{Flags, Notifications};
 use gramme_wire::{Message, PeerReply, PeerRequest};
 use std::time::Duration;
 
-/// Sets the flags durably. Waits for the peers in reach, so that the client's next write has its events at any node.
+/// Sets the flags durably. Waits for all reachable peers, so that the client's next write publishes its events at any node.
 pub(crate) async fn set(node: &Node, flags: Flags) -> Result<(), String> {
     if node.0.cluster.known().level() < GROUPS_FROM {
         return match flags == Flags::default() {
@@ -27,12 +27,12 @@ pub(crate) async fn set(node: &Node, flags: Flags) -> Result<(), String> {
     let deadline = node.0.env.now() + Duration::from_millis(REQUEST_MS);
     let mut gather =
         node.0.routes.fan_out(&peers, Message::NO_PARTITION, PeerRequest::Notify { entry }, deadline);
-    // A peer that does not answer learns the setting by gossip.
+    // A peer that does not reply learns the setting by gossip.
     while let Step::Answer(..) = gather.next(deadline).await {}
     Ok(())
 }
 
-/// Takes the setting from a peer, and answers once it is in force here.
+/// Accepts the setting from a peer, and replies once it is in effect here.
 pub(crate) async fn adopt(node: &Node, entry: Entry) -> PeerReply {
     let is_believable = node.0.options.shard == 0
         && node.0.cluster.is_believable(&Name::Notifications, &entry, node.0.env.time_ms());
@@ -41,7 +41,7 @@ pub(crate) async fn adopt(node: &Node, entry: Entry) -> PeerReply {
     PeerReply::Confirmed { is_durable }
 }
 
-/// Tells the runtime the stored setting.
+/// Passes the stored setting to the runtime.
 pub(crate) fn tell_runtime(node: &Node) {
     node.0.env.notifications_are(known(node));
 }
