@@ -1,11 +1,9 @@
-//! The engine without a disk, for caches and tests, and for measuring how fast a node is when storing takes almost no
-//! time.
+//! The in-memory engine, for caches, for tests, and for measuring a node's speed without storage costs.
 //!
-//! A process has one store, as with a disk: every shard's thread uses a clone of the handle. Rows lie in one ordered
-//! map per partition (modulo 256), each behind its own lock. A partition belongs to one shard, so two threads hardly
-//! ever need the same lock. No lock is held over an await. [`Engine::commit`] applies the batch during the call and
-//! returns a future that is ready. So a batch counts as durable at once, although it is lost when the process ends. The
-//! store refuses batches that would exceed its limit.
+//! As with a disk, a process has one store, and every shard's thread uses a clone of the handle. Rows are in one ordered map per partition
+//! (modulo 256), each with its own lock. A partition belongs to one shard, so threads rarely contend. No lock is held across an await.
+//! [`Engine::commit`] applies the batch during the call and returns a ready future, so a batch counts as durable immediately, although it
+//! is lost when the process exits. The store refuses batches that would exceed its limit.
 
 use crate::engine::{Batch, Change, Engine, EngineError, Page, Scan, Stats};
 use bytes::Bytes;
@@ -51,16 +49,15 @@ impl MemoryEngine {
         MemoryEngine::with_limit(u64::MAX)
     }
 
-    /// Returns an empty store that answers [`EngineError::Full`] to a batch that would take the bytes of its keys and
-    /// values past `stored_bytes_max`.
+    /// Returns an empty store that fails a batch with [`EngineError::Full`] if it would take the total size of keys and values past
+    /// `stored_bytes_max`.
     pub fn with_limit(stored_bytes_max: u64) -> MemoryEngine {
         let slots = (0..SLOTS).map(|_| Slot::default()).collect();
         MemoryEngine { store: Arc::new(Store { slots, stored_bytes: AtomicU64::new(0), stored_bytes_max }) }
     }
 
     fn rows(&self, slot: usize) -> MutexGuard<'_, Rows> {
-        // Ignores poisoning: each change of the map is a single call, so a panic between two calls leaves the map
-        // whole.
+        // Ignores poisoning: each change of the map is a single call, so a panic between two calls leaves it consistent.
         self.store.slots[slot].rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

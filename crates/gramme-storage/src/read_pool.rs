@@ -1,7 +1,7 @@
-//! Reads from the disk on a few threads of its own, which share one bounded queue.
+//! A small thread pool for disk reads, with one bounded queue.
 //!
-//! So a shard's thread never blocks on the disk. The pool refuses reads when its queue is full, and skips reads whose
-//! caller has dropped the future. If the database panics on damaged bytes, the caller gets an error.
+//! It keeps a shard's thread from blocking on the disk. The pool refuses reads when its queue is full, and skips reads whose caller has
+//! dropped the future. If the database panics on damaged bytes, the caller gets an error.
 
 use crate::engine::{EngineError, Page, Scan};
 use bytes::Bytes;
@@ -64,8 +64,8 @@ impl ReadPool {
     /// Reads until the pool is closed. Each of the pool's threads runs this.
     pub(crate) fn run(&self, tables: &impl Tables) {
         while let Some(read) = self.next() {
-            // Skips a read if its caller has dropped the future. If the caller does so during the read, sending the
-            // answer fails, which does not matter.
+            // Skips a read if its caller has dropped the future. If that happens during the read, sending the result fails, which is
+            // harmless.
             match read {
                 Read::Get(_, answer) if answer.is_closed() => {}
                 Read::Scan(_, answer) if answer.is_closed() => {}
@@ -108,7 +108,7 @@ impl ReadPool {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        // No code panics while it holds the lock; if it did, the queue would still be whole.
+        // No code panics while holding the lock, and even then the queue would be consistent.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! A store moves from one engine to the other and back, and keeps every row.
+//! Converts a store from one engine to the other and back, and checks that it keeps every row.
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
 use bytes::Bytes;
@@ -30,7 +30,7 @@ async fn rows(engine: &dyn AnyEngine) -> Vec<(Bytes, Bytes)> {
     rows
 }
 
-/// Makes a directory that nobody can read to its end, not even root: like `lost+found` for everybody else.
+/// Creates a directory tree whose paths are too long to traverse, even for root. It stands in for `lost+found`, which only root can read.
 fn make_unreadable(path: &Path) {
     let (first, second) = (path.join("lost+found"), path.join("rest"));
     let name = "d".repeat(250);
@@ -40,7 +40,7 @@ fn make_unreadable(path: &Path) {
     std::fs::rename(second, (0..12).fold(first, |path, _| path.join(&name)).join("rest")).unwrap();
 }
 
-/// On a file system of its own, a store lies beside the directory `lost+found`, which belongs to root.
+/// A store at the root of its own file system is next to `lost+found`, which belongs to root.
 #[test]
 fn a_store_opens_beside_a_directory_that_it_must_not_read() {
     let place = tempfile::tempdir().unwrap();
@@ -70,7 +70,7 @@ async fn a_store_keeps_every_row_when_its_engine_changes() {
         rows(&*engine).await
     };
     assert_eq!(written.len(), 9999);
-    // A call that was killed has left something of a new store.
+    // The leftovers of an interrupted conversion.
     std::fs::create_dir_all(path.join("new/log")).unwrap();
     std::fs::create_dir_all(path.join("log")).unwrap();
     std::fs::write(path.join("log/00000001.log"), b"half").unwrap();
@@ -85,7 +85,7 @@ async fn a_store_keeps_every_row_when_its_engine_changes() {
     assert!(!path.join("fjall").exists() && !path.join("new").exists());
 }
 
-/// A store with one damaged row could not be converted, and all other rows were stuck in it.
+/// One damaged row must not prevent the conversion of all others.
 #[tokio::test]
 async fn a_damaged_row_is_still_damaged_in_the_other_engine_and_all_others_are_right() {
     let place = tempfile::tempdir().unwrap();

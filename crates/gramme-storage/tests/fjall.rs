@@ -1,5 +1,4 @@
-//! The disk engine on a real directory: it conforms, keeps what it promised, and refuses what it cannot
-//! trust.
+//! Tests the fjall engine on a real directory: conformance, durability, and refusal of damaged stores.
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
@@ -40,7 +39,7 @@ fn journal(path: &Path) -> PathBuf {
     path.join("fjall/0.jnl")
 }
 
-/// Where the last byte that is not zero lies in the journal.
+/// The offset of the journal's last nonzero byte.
 fn journal_end(path: &Path) -> usize {
     fs::read(journal(path)).unwrap().iter().rposition(|byte| *byte != 0).unwrap()
 }
@@ -151,7 +150,7 @@ fn a_file_in_place_of_the_directory_is_refused() {
     assert!(matches!(refusal, OpenError::Io { .. }), "{refusal}");
 }
 
-/// A node deletes by writing a short row in place of a long one.
+/// A node deletes by overwriting a long row with a short one.
 #[test]
 fn a_disk_that_is_short_of_room_says_so_and_takes_what_makes_room() {
     let place = tempfile::tempdir().unwrap();
@@ -164,7 +163,7 @@ fn a_disk_that_is_short_of_room_says_so_and_takes_what_makes_room() {
     assert!(!open(place.path()).is_short_of_room());
 }
 
-/// Deleted values stayed on the disk until as many new rows were written, which a full disk does not take.
+/// Freeing the space of deleted values must not depend on further writes, which a full disk would refuse.
 #[test]
 fn on_a_disk_that_is_short_of_room_deleted_values_make_room() {
     let place = tempfile::tempdir().unwrap();

@@ -1,6 +1,6 @@
-//! Bit rot: bytes of every kind of file of a real store are flipped, zeroed, or cut off. The store then opens with
-//! every row right, or with rows that are refused as damaged, or it does not open and says in one sentence what to
-//! do. It never panics, never shows a wrong value, never calls a damaged row absent.
+//! Bit rot: bytes in every kind of file of a real store are flipped, zeroed or truncated. The store must then open with every row either
+//! correct or reported as damaged, or refuse to open and say what to do. It must never panic, return a wrong value, or report a damaged row
+//! as absent.
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
 use bytes::Bytes;
@@ -42,7 +42,7 @@ fn grown(path: &Path) {
         for from in rows.clone().step_by(40) {
             let mut batch = Batch::new();
             for n in from..(from + 40).min(rows.end) {
-                // The last round is what counts: rows below a third keep the second's, which is the same.
+                // Rounds 1 and 2 write the same final values, and together cover every row.
                 let written = if round == 0 { vec![0xee; 300] } else { value(n) };
                 batch.set(key(n), written);
             }
@@ -69,7 +69,7 @@ fn copy(from: &Path, to: &Path) {
     for file in files(from) {
         let copied = to.join(file.strip_prefix(from).unwrap());
         fs::create_dir_all(copied.parent().unwrap()).unwrap();
-        // The end of the journal is zeros that were set aside for it: most need not be copied.
+        // The journal ends with preallocated zeros, most of which need not be copied.
         let mut bytes = fs::read(&file).unwrap();
         if file.extension().is_some_and(|extension| extension == "jnl") {
             let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
@@ -89,7 +89,7 @@ enum Came {
     Refused,
 }
 
-/// Opens the store and reads everything in both ways.
+/// Opens the store and reads everything, with both gets and scans.
 fn look(path: &Path, what: &str) -> Came {
     let engine = match FjallEngine::open(options(path)) {
         Ok(engine) => engine,
@@ -144,12 +144,12 @@ fn rot_in_any_file_is_noticed_and_never_shown() {
     rot(0x2545_f491_4f6c_dd1d, 1);
 }
 
-/// `cargo test -p gramme-storage --test rot -- --ignored`: the same with other dice, for minutes.
+/// `cargo test -p gramme-storage --test rot -- --ignored`: the same with other seeds, for minutes.
 #[test]
 #[ignore = "takes minutes"]
 fn rot_in_many_places_is_noticed_and_never_shown() {
     let drawn = std::process::id();
-    println!("dice {drawn}");
+    println!("seed {drawn}");
     rot(u64::from(drawn).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, 12);
 }
 
@@ -200,7 +200,7 @@ enum Hurt {
 }
 
 impl Hurt {
-    /// Whether anything has changed.
+    /// Damages the file. Returns whether anything changed.
     fn apply(self, path: &Path, dice: u64) -> bool {
         let mut bytes = fs::read(path).unwrap();
         let before = bytes.clone();
@@ -220,5 +220,5 @@ impl Hurt {
 }
 
 const ROWS: u16 = 400;
-/// Tables are much alike.
+/// How many tables to damage. They are all much alike.
 const TABLES: usize = 4;

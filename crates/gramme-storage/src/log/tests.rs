@@ -1,4 +1,4 @@
-//! A log on a disk that tears, forgets and reorders what was not synced, and on a real one.
+//! Tests the log on a real disk, and on a simulated one that tears, drops and reorders unsynced writes.
 
 use super::brittle::{Brittle, SIZES};
 use super::disk::Disk;
@@ -45,7 +45,7 @@ fn apply(rows: &mut Rows, batch: &Batch) {
     }
 }
 
-/// Writes, cleans and crashes at random. Returns how many segments were cleaned.
+/// Writes, compacts and crashes at random. Returns how many segments were compacted.
 fn story(seed: u64) -> u32 {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut log = BrittleLog::begin();
@@ -73,8 +73,7 @@ fn story(seed: u64) -> u32 {
     cleaned
 }
 
-/// Two groups begin with the same record and are torn one after the other. What is left of the second may complete the
-/// first.
+/// Two groups start with the same record, and both are torn. The remains of the second must not complete the first.
 #[test]
 fn a_torn_group_does_not_come_back() {
     let group = |last: u8| {
@@ -98,7 +97,7 @@ fn a_torn_group_does_not_come_back() {
     }
 }
 
-/// `GRAMME_LOG_SEEDS=100000` runs as many stories.
+/// `GRAMME_LOG_SEEDS=100000` runs that many seeds.
 #[test]
 fn after_a_crash_a_log_has_all_that_was_synced_and_no_half_a_group() {
     let seeds = std::env::var("GRAMME_LOG_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(300);
@@ -151,7 +150,7 @@ fn a_log_that_is_overwritten_for_long_stays_short() {
             (0..500).for_each(|at| batch.set(row(at), vec![round; 1000]));
             engine.commit(batch).await.unwrap();
         }
-        // The cleaner goes on for as long as there is something to clean.
+        // Wait until there is nothing left to compact.
         while engine.store.shared.next_to_clean().is_some() {
             engine.commit(Batch::new()).await.unwrap();
             tokio::task::yield_now().await;
@@ -194,7 +193,7 @@ fn a_small_log_is_cleaned_only_once_enough_was_overwritten() {
     assert!(live > 1 << 20 && dead <= 8 << 20, "{live} bytes count, and {dead} do not");
 }
 
-/// Segments were as short as the little that counted, so a few rows that clients overwrote all the time had a hundred files.
+/// Sizing segments by live data alone would give a hundred files to a store of a few constantly overwritten rows.
 #[test]
 fn a_tiny_store_has_few_files() {
     let place = tempfile::tempdir().unwrap();
@@ -223,7 +222,7 @@ fn a_log_is_refused_if_a_segment_is_missing() {
     assert!(matches!(open(disk, 0, SIZES), Err(Refusal::Damaged(_))));
 }
 
-/// The more of a log no longer counted, the more of that the cleaner left alone, also on a full disk.
+/// On a full disk, compaction must start early, however high `dead_min` is.
 #[test]
 fn on_a_full_disk_a_log_is_cleaned_before_half_of_it_is_overwritten() {
     let disk = Brittle::default();
@@ -239,7 +238,7 @@ fn on_a_full_disk_a_log_is_cleaned_before_half_of_it_is_overwritten() {
     assert!(shared.next_to_clean().is_some());
 }
 
-/// A log whose cleaner had much to move stopped all writes for a tenth of a second, once a second.
+/// Otherwise a compaction with much to move would stall all writes for a tenth of a second, every second.
 #[test]
 fn while_a_batch_waits_the_writer_does_not_go_on_moving() {
     let (shared, mut writer) = open_on(&Brittle::default());
@@ -256,7 +255,7 @@ fn while_a_batch_waits_the_writer_does_not_go_on_moving() {
     assert!(shared.moves.is_empty());
 }
 
-/// The writer made a spare file itself if there was none, and all writes waited until its zeros were on the disk.
+/// If the writer created a spare file that it does not need yet, all writes would wait for its zeros to reach the disk.
 #[test]
 fn a_group_that_fits_does_not_wait_for_a_spare_file() {
     let (shared, mut writer) = open_on(&Brittle::default());

@@ -1,4 +1,4 @@
-//! Reads the groups of a segment, one after the other.
+//! Reads the groups of a segment in order, salvaging damaged ones.
 
 use super::disk::DiskFile;
 use super::format::{GROUP_BYTES, GroupHead, Record, group_head, is_whole};
@@ -11,11 +11,11 @@ use std::ops::Range;
 
 /// How much is read at once.
 const WINDOW_BYTES: usize = 1 << 20;
-/// How many bytes [`Walk::find_later`] reads again at most to tell groups from values that look like groups, as a multiple
-/// of what the segment holds.
+/// The most that [`GroupReader::find_later`] reads to distinguish groups from values that look like groups, as a multiple of the segment's
+/// length.
 const LOOKS_MAX: u64 = 4;
 
-/// The groups of a segment.
+/// A cursor over the groups of a segment.
 pub(super) struct Walk<'a, F> {
     file: &'a F,
     salt: u64,
@@ -23,13 +23,13 @@ pub(super) struct Walk<'a, F> {
     /// Where the next group begins, and its number.
     pub(super) at: u64,
     pub(super) next: u64,
-    /// The bytes of the last group that was read.
+    /// The byte range of the last group that was read.
     pub(super) last: Range<u64>,
     /// Whether the groups end at `len`.
     has_end: bool,
     /// The number of the first group of the next segment, if there is one.
     until: Option<u64>,
-    /// How many bytes [`Walk::find_later`] may still read in vain.
+    /// How many more bytes [`GroupReader::find_later`] may spend on false matches.
     looks: u64,
     window: Vec<u8>,
     window_at: u64,
@@ -38,9 +38,9 @@ pub(super) struct Walk<'a, F> {
 /// A group, or several in a row that are damaged.
 pub(super) struct Group<'a> {
     pub(super) at: u64,
-    /// The bytes that the group consists of. Keys that were damaged are right here.
+    /// The group's bytes, with damaged keys corrected.
     pub(super) bytes: &'a [u8],
-    /// What is left of it, if it is damaged.
+    /// What could be salvaged, if the group is damaged.
     pub(super) saved: Option<Saved>,
 }
 
@@ -60,14 +60,14 @@ impl Group<'_> {
         })
     }
 
-    /// Whether records are missing whose keys nobody can tell.
+    /// Whether records with unknown keys were lost.
     pub(super) fn lacks_some(&self) -> bool {
         self.saved.as_ref().is_some_and(|saved| saved.lacks_some)
     }
 }
 
 impl<'a, F: DiskFile> Walk<'a, F> {
-    /// Begins behind the groups up to `from`. `until` is the number of the first group of the next segment, if there is one.
+    /// Starts reading at `from`. `until` is the number of the next segment's first group, if there is one.
     pub(super) fn new(segment: &'a Segment<F>, from: End, until: Option<u64>) -> Walk<'a, F> {
         Walk {
             file: &segment.file,
@@ -84,7 +84,7 @@ impl<'a, F: DiskFile> Walk<'a, F> {
         }
     }
 
-    /// Reads the groups of an open log between these places, all of which were synced. Their records may be damaged.
+    /// Reads the groups of an open log between these positions, all of which were synced. Their records may be damaged.
     pub(super) fn synced(segment: &'a Segment<F>, from: End, to: End) -> Walk<'a, F> {
         Walk { has_end: true, len: to.at, ..Walk::new(segment, from, Some(to.next)) }
     }
@@ -106,13 +106,12 @@ impl<'a, F: DiskFile> Walk<'a, F> {
         Ok(Some(Group { at, bytes: &self.window[begin..begin + head.len], saved: None }))
     }
 
-    /// Returns what can be read of the groups up to the next whole one. Returns `None` if no group follows: then a crash has
-    /// torn the last one.
+    /// Salvages the groups up to the next intact one. Returns `None` if no group follows, which means that a crash tore the last one.
     fn next_damaged(&mut self) -> io::Result<Option<Group<'_>>> {
         let later = self.find_later()?;
         let Some(next) = later.map(|later| later.next).or(self.until) else { return Ok(None) };
         if next == self.next {
-            // Something else lies before the next group.
+            // No group is missing: skip the stray bytes before the next one.
             self.at = later.map_or(self.at, |later| later.at);
             return self.next();
         }
@@ -130,12 +129,12 @@ impl<'a, F: DiskFile> Walk<'a, F> {
         Ok(Some(Group { at, bytes: &self.window[begin..begin + len], saved: Some(saved) }))
     }
 
-    /// Returns where the next whole group begins that lies somewhere behind the last one. What lies between was damaged, and
-    /// not torn by a crash.
+    /// Searches for the next intact group after the last one that was read. If there is one, the bytes in between were damaged, not torn by
+    /// a crash.
     ///
-    /// The file has old bytes there, and clients chose most of them. A value that looks like many groups must not make a
-    /// start take long: a later group has a number that clients cannot know, unless an early release began the log, and
-    /// then this gives up after [`LOOKS_MAX`].
+    /// The file has stale bytes there, most of them chosen by clients, and a value that looks like many groups must not slow down the
+    /// start. Clients cannot know the numbers of later groups, unless an early release created the log. In that case the search gives up at
+    /// [`SEARCH_BUDGET_FACTOR`].
     fn find_later(&mut self) -> io::Result<Option<End>> {
         let mut at = self.at + 1;
         while self.looks > 0
@@ -150,12 +149,12 @@ impl<'a, F: DiskFile> Walk<'a, F> {
         Ok(None)
     }
 
-    /// Whether something behind the last group looks like a later group, perhaps of another segment.
+    /// Whether anything after the last group looks like a later group, perhaps of another segment.
     pub(super) fn has_later_heads(&mut self) -> io::Result<bool> {
         Ok(self.find_later_head(self.at + 1)?.is_some())
     }
 
-    /// Returns the next place from `at` on that looks like the head of a later group.
+    /// Returns the first offset from `at` on that looks like the head of a later group.
     fn find_later_head(&mut self, mut at: u64) -> io::Result<Option<(u64, GroupHead)>> {
         while let Some((at_head, head)) = self.find_head(at)? {
             let groups_between = (at_head - self.at) / GROUP_BYTES as u64;
@@ -168,7 +167,7 @@ impl<'a, F: DiskFile> Walk<'a, F> {
         Ok(None)
     }
 
-    /// Returns the next place from `at` on that looks like the head of a group.
+    /// Returns the first offset from `at` on that looks like the head of a group.
     fn find_head(&mut self, mut at: u64) -> io::Result<Option<(u64, GroupHead)>> {
         while at + GROUP_BYTES as u64 <= self.len {
             let held = (self.window_at + self.window.len() as u64).saturating_sub(at.max(self.window_at));
@@ -202,7 +201,7 @@ impl<'a, F: DiskFile> Walk<'a, F> {
         Ok(is_whole(&self.window[begin..], head, self.salt))
     }
 
-    /// Makes the window hold these bytes. Returns where they begin in it.
+    /// Loads this range into the window, and returns its offset there.
     fn fill(&mut self, at: u64, len: usize) -> io::Result<usize> {
         let end = at + len as u64;
         if at < self.window_at || end > self.window_at + self.window.len() as u64 {

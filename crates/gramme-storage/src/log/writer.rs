@@ -1,4 +1,4 @@
-//! Appends the committer's batches, and the records that the cleaner moves, to the last segment.
+//! Appends the committer's batches, and the records that compaction moves, to the last segment.
 
 use super::Shared;
 use super::clean::SPARES;
@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The end of a log.
+/// Appends to the end of a log.
 pub(super) struct Writer<D: Disk> {
     shared: Arc<Shared<D>>,
     segment: Arc<Segment<D::File>>,
@@ -25,21 +25,20 @@ pub(super) struct Writer<D: Disk> {
     /// The number of the next group.
     group: u64,
     is_synced: bool,
-    /// The last group, if it must be written again before another one may follow ([`write_again`]).
+    /// The last group, if it must be rewritten before another may follow ([`rewrite_tail`]).
     write_first: Option<Range<u64>>,
     /// The moved records that are appended and not synced.
     moved: usize,
     bytes: Vec<u8>,
 }
 
-/// Each group takes at least this many bytes of the records that must move, if there are any.
+/// Each group includes at least this many bytes of the records that wait to be moved, if there are any.
 const MOVED_BYTES_MIN: usize = 128 << 10;
-/// How many bytes of records move within a second while nobody writes.
+/// How many bytes of records are moved per second while there are no writes.
 const MOVED_AT_REST: usize = 16 << 20;
 
 impl<D: Disk> Writer<D> {
-    /// Returns a writer that goes on behind the last group of a log. `last` is the last segment, if there is one, and
-    /// where it ends.
+    /// Returns a writer that continues after the log's last group. `last` is the last segment and its end, if there is one.
     pub(super) fn new(
         shared: Arc<Shared<D>>,
         last: Option<(Arc<Segment<D::File>>, u64)>,
@@ -59,7 +58,7 @@ impl<D: Disk> Writer<D> {
         self.moved == 0
     }
 
-    /// Appends these batches as one group, with some of the records that must move. After an error the log is as it was.
+    /// Appends these batches as one group, with some of the records that wait to be moved. After an error the log is unchanged.
     fn write(&mut self, batches: &[&Batch]) -> io::Result<()> {
         let changes = || batches.iter().flat_map(|batch| &batch.changes);
         let written: usize = changes().map(size_of).sum();
@@ -73,7 +72,7 @@ impl<D: Disk> Writer<D> {
         }
         let mut moves = self.moves_beside(written)?;
         let taken = moves.len();
-        // A record that was overwritten since has nothing to do at the end of the log.
+        // Skip records that have been overwritten in the meantime.
         moves.retain(|record| record.from.is_none() || self.shared.index.get(&record.key) == record.from);
         let moved: usize = moves.iter().map(|record| record.record.len()).sum();
         let len = (GROUP_BYTES + written + moved) as u64;
@@ -86,8 +85,7 @@ impl<D: Disk> Writer<D> {
         moves.iter().for_each(|record| self.bytes.extend_from_slice(&record.record));
         changes().for_each(|change| write_record(&mut self.bytes, change));
         end_group(&mut self.bytes, self.segment.salt, self.group);
-        // The rest of the last block becomes zeros. Else the system would have to read it first, which takes time and fails
-        // where the disk is damaged.
+        // Pad the last block with zeros. Otherwise the system would have to read it first, which takes time and fails on a damaged disk.
         let padded = (self.at + len).next_multiple_of(D::File::BLOCK_BYTES).min(self.segment.len);
         self.bytes.resize((padded - self.at) as usize, 0);
         if let Err(e) = self.segment.file.write_at(&self.bytes, self.at) {
@@ -104,8 +102,8 @@ impl<D: Disk> Writer<D> {
         Ok(())
     }
 
-    /// Takes some of the records that must move, as many as fit beside a group with so many bytes of changes. If the group
-    /// has no changes, goes on in the next segment where needed, as long as the disk has room.
+    /// Takes some records to move, as many as fit into a group with `written` bytes of changes. If the group has no changes, starts the
+    /// next segment where needed, provided that the disk has space.
     fn moves_beside(&mut self, written: usize) -> io::Result<Vec<Move>> {
         let wanted = written.max(MOVED_BYTES_MIN);
         let left = |writer: &Self| (writer.segment.len - writer.at) as usize - GROUP_BYTES - written;
@@ -120,7 +118,7 @@ impl<D: Disk> Writer<D> {
         Ok(self.shared.moves.take(wanted, left(self)))
     }
 
-    /// Notes in the index where the records of a group lie.
+    /// Points the index at the records of the group that was just written.
     fn enter<'a>(&self, moves: &[Move], changes: impl Iterator<Item = &'a Change>) {
         let moved = moves.iter().map(|record| (&record.key[..], record.record.len(), true));
         let changed =
@@ -144,14 +142,14 @@ impl<D: Disk> Writer<D> {
     }
 
     fn sync_segment(&mut self) -> io::Result<()> {
-        // A sync that fails is a fault, even for lack of room: nobody knows what is on the disk.
+        // A failed sync is a fault, even for lack of space, because the state of the disk is unknown.
         self.segment.file.sync().map_err(|e| io::Error::other(e.to_string()))?;
         self.segment.note_synced(End { at: self.at, next: self.group });
         self.is_synced = true;
         Ok(())
     }
 
-    /// Goes on in a new segment, which has room for a group of this length.
+    /// Starts a new segment, with space for a group of this length.
     fn begin_next(&mut self, len: u64) -> io::Result<()> {
         if !self.is_synced {
             self.sync_segment()?;
@@ -165,14 +163,14 @@ impl<D: Disk> Writer<D> {
         Ok(())
     }
 
-    /// Whether there is another file for a group of this length, and room for the cleaner after that.
+    /// Whether there is another file for a group of this length, with space for compaction after that.
     fn can_go_on(&self, len: u64) -> bool {
         let (shared, segments) = (&self.shared, &self.shared.segments);
         let leaves_room = || segments.spares().len() > 1 || shared.has_room(0);
         shared.provide(len) && (leaves_room() || segments.has_spare(len + self.to_move()))
     }
 
-    /// How many bytes the cleaner must append before it can give back the room of the oldest segment.
+    /// How many bytes compaction must append before it can free the oldest segment.
     fn to_move(&self) -> u64 {
         let live = self.shared.next_to_clean().map_or(0, |segment| segment.live.load(Relaxed));
         // The heads of groups take a little more.
@@ -180,7 +178,7 @@ impl<D: Disk> Writer<D> {
     }
 }
 
-/// Makes a spare file a segment with room for a group of this length.
+/// Turns a spare file into a segment with space for a group of this length.
 fn begin_segment<D: Disk>(
     shared: &Shared<D>,
     number: u32,
@@ -200,28 +198,28 @@ fn begin_segment<D: Disk>(
 }
 
 impl<D: Disk> Log for Writer<D> {
-    /// If nothing but the log's own files is left, some of that is kept for the cleaner, which makes room.
+    /// If the only free space is in the log's own files, some of it is kept for compaction.
     fn room(&mut self, bytes: usize) -> usize {
         let len = (bytes + GROUP_BYTES) as u64;
         let left = self.segment.len.saturating_sub(self.at);
         if len > left && self.can_go_on(len) {
             return bytes;
         }
-        // The cleaner makes the spare file that this group does not need. To make it here would hold up all writes.
+        // This group needs no spare file, so leave its creation to the compaction thread. Creating it here would stall all writes.
         let goes_on = !self.shared.segments.spares().is_empty() || self.shared.has_room(0);
         let kept = if goes_on { 0 } else { Some(self.to_move()).filter(|kept| *kept <= left).unwrap_or(0) };
         let room = (left - kept).saturating_sub(GROUP_BYTES as u64);
         usize::try_from(room).map_or(bytes, |room| room.min(bytes))
     }
 
-    /// The spare files are the first that the disk lacks room for.
+    /// A lack of space first shows in spare files that cannot be created.
     fn is_short_of_room(&mut self) -> bool {
         self.shared.segments.spares().len() < SPARES && !self.shared.has_room(self.shared.reserve_bytes)
     }
 
     fn append(&mut self, batches: &[&Batch]) -> Result<(), NotAppended> {
         let mut written = self.write(batches);
-        // Where even an overwrite needs new blocks, spare files only take room.
+        // On a copy-on-write file system, spare files only waste space.
         if written.as_ref().is_err_and(lacks_room) && self.shared.segments.drop_spares() {
             written = self.write(batches);
         }
@@ -236,7 +234,7 @@ impl<D: Disk> Log for Writer<D> {
         Ok(())
     }
 
-    /// Moves records while nobody writes.
+    /// Moves records while there are no writes.
     fn look_after(&mut self, is_idle: impl Fn() -> bool) -> Result<(), Fault> {
         let mut moved = 0;
         while moved < MOVED_AT_REST && !self.shared.moves.is_empty() && is_idle() {

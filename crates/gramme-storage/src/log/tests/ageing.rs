@@ -1,10 +1,10 @@
-//! A log on a disk that ages: damaged bytes, unreadable sectors, and syncs that fail.
+//! Tests the log on an ageing disk: damaged bytes, unreadable sectors and failed syncs.
 
 use super::*;
 use crate::engine::LOSS_ROW;
 use std::collections::BTreeSet;
 
-/// Writes, cleans and crashes at random on a disk that ages. Returns how many segments were cleaned, and how many rows were lost.
+/// Writes, compacts and crashes at random on an ageing disk. Returns how many segments were compacted, and how many rows were lost.
 fn ageing_story(seed: u64) -> (u32, usize) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut log = BrittleLog::begin();
@@ -42,7 +42,7 @@ fn ageing_story(seed: u64) -> (u32, usize) {
     (cleaned, all_lost)
 }
 
-/// The cleaner met damage and ended the store, which then could not be opened again.
+/// Damage that compaction finds must neither stop the store nor keep it from reopening.
 #[test]
 fn damage_costs_the_rows_that_it_hits_also_when_their_segment_is_cleaned() {
     let told: Vec<_> = (0..60).map(ageing_story).collect();
@@ -86,7 +86,7 @@ fn forgetful_story(seed: u64) -> usize {
     lost
 }
 
-/// The log was refused at the next start.
+/// The log must still open at the next start.
 #[test]
 fn a_garbled_key_costs_its_row_at_most_and_the_store_tells() {
     let lost: usize = (0..100).map(forgetful_story).sum();
@@ -100,7 +100,7 @@ fn set(writer: &mut Writer<Brittle>, row: u8) -> Result<(), NotAppended> {
     writer.sync().map_err(NotAppended::Fault)
 }
 
-/// The system showed the group whose sync had failed, and the disk did not have it. So the log had a hole after the power cut.
+/// After a failed sync the group is in the page cache but not on disk. Unless it is rewritten, a power failure leaves a hole in the log.
 #[test]
 fn what_is_written_after_a_failed_sync_survives_a_power_cut() {
     for before in 0..30 {
@@ -119,7 +119,7 @@ fn what_is_written_after_a_failed_sync_survives_a_power_cut() {
     }
 }
 
-/// The system showed a spare file, and the disk still had the segment that the file was before.
+/// After a failed sync the file looks like a spare in the page cache, but on disk it is still the old segment.
 #[test]
 fn a_segment_does_not_come_back_after_a_failed_sync() {
     let disk = Brittle::default();
@@ -131,7 +131,7 @@ fn a_segment_does_not_come_back_after_a_failed_sync() {
     };
     let (shared, mut writer) = open_on(&disk);
     (0..60).for_each(|row| set(&mut writer, row).unwrap());
-    // The writer must not take the sync that fails.
+    // Move the records first, so that the failing sync is not the writer's.
     assert!(shared.gather(&shared.segments.oldest().expect("the first segment")).unwrap());
     writer.look_after(|| true).unwrap();
     disk.fails.store(true, Relaxed);
@@ -143,7 +143,7 @@ fn a_segment_does_not_come_back_after_a_failed_sync() {
     assert!((0..60).all(|row| shared.get(&[0, 1, row]).unwrap().is_some()));
 }
 
-/// A spare file with a damaged header held up the start.
+/// A spare file with a damaged header must not prevent the start.
 #[test]
 fn a_log_opens_without_the_headers_of_a_segment_and_of_the_spare_files() {
     let disk = Brittle::default();
@@ -170,7 +170,7 @@ fn a_log_opens_without_the_headers_of_a_segment_and_of_the_spare_files() {
     }
 }
 
-/// A hint file whose checksum was forged made a read take as much memory as the file claimed.
+/// A hint file with a forged checksum must not make a read allocate as much memory as the file claims.
 #[test]
 fn a_hint_file_that_claims_too_much_is_not_believed() {
     let disk = Brittle::default();
@@ -194,7 +194,7 @@ fn a_hint_file_that_claims_too_much_is_not_believed() {
     }
 }
 
-/// Old values lie behind the last group. One that consisted of heads of groups made the next start take minutes.
+/// Old values remain after the last group. One that consists of group heads must not make the next start take minutes.
 #[test]
 fn a_value_that_looks_like_groups_does_not_hold_up_a_start() {
     let (segment_len, claimed) = (4u64 << 20, 2u32 << 20);

@@ -1,4 +1,4 @@
-//! A log on a full disk: its users can empty it.
+//! Tests that a log on a full disk can be emptied by its users.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn set(at: u32, bytes: usize) -> Batch {
     batch
 }
 
-/// Commits a batch like the committer. Returns whether there was room.
+/// Commits a batch as the committer does. Returns whether there was space.
 fn commit(writer: &mut Writer<Brittle>, batch: &Batch) -> bool {
     let bytes = batch.size_bytes() + 64;
     if writer.room(bytes) < bytes {
@@ -21,7 +21,7 @@ fn commit(writer: &mut Writer<Brittle>, batch: &Batch) -> bool {
     }
 }
 
-/// Cleans for as long as there is something to clean, as the cleaner does while nobody writes.
+/// Compacts until there is nothing left to do, as the compaction thread does when there are no writes.
 fn clean(shared: &Shared<Brittle>, writer: &mut Writer<Brittle>) {
     shared.stock_up();
     while let Some(segment) = shared.next_to_clean() {
@@ -32,14 +32,14 @@ fn clean(shared: &Shared<Brittle>, writer: &mut Writer<Brittle>) {
     }
 }
 
-/// Another program takes all room that is left.
+/// Simulates another program that takes all remaining disk space.
 fn take_the_rest(disk: &Brittle) {
     let other = disk.free_bytes().unwrap();
     disk.size.fetch_sub(other, Relaxed);
 }
 
-/// Fills the disk until the log is short of room, deletes all rows one by one as a node does, which is by writing short
-/// ones in their place, and writes again. `then` is what happens to the full disk before that.
+/// Fills the disk until the log is low on space, deletes all rows one by one, and writes again. Like a node, it deletes by overwriting with
+/// short rows. `then` runs on the full disk before the deletes.
 fn fill_and_empty(disk: &Brittle, then: impl Fn(&Brittle)) {
     disk.size.store(140_000, Relaxed);
     let opened = open(disk.clone(), 4 * SIZES.max, SIZES);
@@ -61,7 +61,7 @@ fn fill_and_empty(disk: &Brittle, then: impl Fn(&Brittle)) {
     assert_eq!(shared.index.keys().len() as u32, rows);
 }
 
-/// A node deletes by writing a short row in place of a long one. A full log refused every row.
+/// A node deletes by overwriting a long row with a short one, so a full log must still accept those.
 #[test]
 fn a_full_log_can_be_emptied() {
     fill_and_empty(&Brittle::default(), |_| ());
@@ -80,8 +80,7 @@ fn a_log_that_has_used_up_its_quota_can_be_emptied() {
     fill_and_empty(&disk, |_| ());
 }
 
-/// On btrfs and ZFS a write to a file that is there already takes new blocks. On a full disk the next write ended the node,
-/// which then could not start either.
+/// On btrfs and ZFS even an overwrite needs new blocks. On a full disk that must neither stop the node nor keep it from starting.
 #[test]
 fn a_log_opens_and_can_be_emptied_where_an_overwrite_takes_new_blocks() {
     let disk = Brittle::default();
@@ -90,7 +89,7 @@ fn a_log_opens_and_can_be_emptied_where_an_overwrite_takes_new_blocks() {
     take_the_rest(&disk);
     let (shared, mut writer) = open_on(&disk);
     assert_eq!(shared.get(&[0, 1, 0, 0, 0, 0]), Ok(Some(vec![1; 500].into())));
-    // Its spare files go first.
+    // The log gives up its spare files first.
     take_the_rest(&disk);
     while commit(&mut writer, &set(0, 20)) {
         take_the_rest(&disk);

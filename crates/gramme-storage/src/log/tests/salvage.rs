@@ -1,4 +1,4 @@
-//! Damaged groups of segments that have no hint file.
+//! Tests salvaging damaged groups in segments that have no hint file.
 
 use super::*;
 use crate::engine::LOSS_ROW;
@@ -36,7 +36,7 @@ fn keys(shared: &Shared<Brittle>) -> Vec<Vec<u8>> {
     shared.index.keys().iter().map(|key| key.as_slice().to_vec()).collect()
 }
 
-/// The log was refused if a key was damaged that no hint file had.
+/// The log must open even if a key is damaged that is in no hint file.
 #[test]
 fn a_changed_byte_costs_at_most_the_value_that_it_hits() {
     let disk = Brittle::default();
@@ -79,7 +79,7 @@ fn a_lost_key_costs_its_row_alone_and_the_store_tells() {
     assert!(told[1..].iter().all(|again| *again == told[0]), "one loss is told as one");
 }
 
-/// A client may store a value that consists of records. No damage makes rows of them.
+/// A client may store a value that consists of records. Damage must never turn them into rows.
 #[test]
 fn a_value_never_becomes_rows() {
     let mut forged = Vec::new();
@@ -99,7 +99,7 @@ fn a_value_never_becomes_rows() {
     }
 }
 
-/// A segment may have been another one before, and early releases left its bytes right behind the last group.
+/// Segment files are recycled, and early releases left the old bytes right after the last group.
 #[test]
 fn old_records_behind_the_last_group_of_a_segment_do_not_come_back() {
     let disk = Brittle::default();
@@ -123,7 +123,7 @@ fn old_records_behind_the_last_group_of_a_segment_do_not_come_back() {
     }
 }
 
-/// If the disk had no room to tell of a loss, the next start could not find the loss any more.
+/// If the disk has no space for the loss row, the next start must still find the loss.
 #[test]
 fn on_a_full_disk_a_loss_is_told_until_there_is_room() {
     let disk = log_of(&[row(1, b"one"), row(2, b"two")]);
