@@ -1,11 +1,10 @@
 //! The simulated world: time, hosts, network and disks, and the loop that runs them.
 //!
-//! Time stands still while any task can run. The world polls tasks in a random order until all of them wait. Then it
-//! sets the clock to the next event of the agenda and lets that event happen. Time in which nothing happens costs no
-//! CPU.
+//! Time does not advance while any task can run. The world polls tasks in a random order until all of them wait. Then it sets the clock to
+//! the next scheduled event and processes that event. Idle time costs no CPU.
 //!
 //! Invariant: everything that happens follows from the seed and from the calls of the driver ([`crate::harness::cluster`] and
-//! [`crate::harness::course`]). The world ends every borrow of its state before it polls or drops a task, or wakes a waker.
+//! [`crate::harness::course`]). The world releases every borrow of its state before it polls or drops a task, or wakes a waker.
 //!
 //! The world does not know what runs on its hosts. The driver starts the nodes, and a node sees the world only through
 //! [`crate::world::env::SimEnv`].
@@ -46,7 +45,7 @@ use std::task::Waker;
 pub struct Beginning {
     /// The seed of all random streams but the scheduler's.
     pub seed: u64,
-    /// The seed of the scheduler, so that one plan can be run with other orders of polls.
+    /// The seed of the scheduler, so that one plan can be run with different orders of polling.
     pub schedule: u64,
     pub hosts: usize,
     /// The number of shards of each host.
@@ -80,9 +79,9 @@ pub struct World {
     server: OnceCell<Weak<dyn Server>>,
 }
 
-/// The work that the server does around a node in production, and the simulator does here.
+/// The simulator's stand-in for the server that surrounds a node in production.
 pub trait Server {
-    /// Handles a new connection between two hosts: `host` learns which data directory of `host` the peer remembers.
+    /// Handles a new connection between two hosts: `host` learns which store id the peer remembers for it.
     fn met(&self, host: usize, peer: usize);
     /// Handles a change of the ring that the node of a host reports.
     fn ring_is(&self, host: usize, ring: &Ring);
@@ -95,7 +94,7 @@ pub(crate) struct Host {
     pub(crate) frozen: bool,
     /// Whether the host accepts connections from peers and clients.
     pub(crate) listening: bool,
-    /// Whether the process has ended while the machine runs on, so that its port refuses connections.
+    /// Whether the process has stopped while the machine keeps running, so that its port refuses connections.
     refuses: bool,
     /// Whether the node has reported that its store takes no more writes.
     pub(crate) broken: bool,
@@ -201,13 +200,13 @@ impl World {
         }
     }
 
-    /// Calls `work` with the network, and carries out what it returns.
+    /// Calls `work` with the network, and applies the consequences that it returns.
     pub fn with_net(&self, work: impl FnOnce(&mut Net) -> Consequences) {
         let consequences = work(&mut self.net.borrow_mut());
         self.follow(consequences);
     }
 
-    /// Writes into the log how often faults of the network and of disks took effect.
+    /// Adds to the log how often network and disk faults took effect.
     pub fn count_bites(&self) {
         let mut log = self.log.borrow_mut();
         let mut note = |bites: &crate::world::net::Bites| {
@@ -217,13 +216,12 @@ impl World {
         self.hosts.borrow().iter().for_each(|host| note(&host.disk.bites));
     }
 
-    /// Draws how long a frame takes from one host to another, in nanoseconds; the same host twice stands for a client
-    /// and a host.
+    /// Returns a random latency from one host to another, in nanoseconds. Passing the same host twice means a client and that host.
     pub fn net_delay(&self, from: usize, to: usize) -> u64 {
         self.net.borrow_mut().delay(from, to)
     }
 
-    /// Gives a shard an event, unless its host is down or has restarted since `boot`.
+    /// Delivers an event to a shard, unless its host is down or has restarted since `boot`.
     pub fn tell(&self, host: usize, boot: u32, shard: usize, event: Event) {
         let reader = {
             let mut hosts = self.hosts.borrow_mut();
@@ -239,7 +237,7 @@ impl World {
         }
     }
 
-    /// Gives a shard a fact after a delay.
+    /// Delivers a fact to a shard after a delay.
     pub fn tell_later(&self, delay: u64, host: usize, boot: u32, shard: usize, fact: Fact) {
         self.at(delay, Happening::Fact { host, boot, shard, fact });
     }
@@ -360,8 +358,8 @@ impl World {
                 self.follow(consequences);
             }
             Happening::Net(Later::Dial(a, b)) => {
-                // A host that is down connects to its peers when it listens again. If a host is frozen or the link is
-                // cut, the network tries again later.
+                // A host that is down connects to its peers when it listens again. If a host is frozen or the link is down, the network
+                // tries again later.
                 if self.listens(a) && self.listens(b) {
                     let able = !self.is_frozen(a) && !self.is_frozen(b);
                     let consequences = self.net.borrow_mut().dial(a, b, able);
@@ -409,13 +407,13 @@ impl World {
         }
     }
 
-    /// Sets the object that does the work of the server.
+    /// Sets the stand-in for the server.
     pub fn is_served_by(&self, server: Weak<dyn Server>) {
         // `set` fails only if a value is set already. That never happens, because a world has one cluster.
         let _ = self.server.set(server);
     }
 
-    /// Returns the object that does the work of the server.
+    /// Returns the stand-in for the server.
     pub(crate) fn server(&self) -> Option<Rc<dyn Server>> {
         self.server.get().and_then(Weak::upgrade)
     }
@@ -502,8 +500,7 @@ fn decode(frame: Bytes) -> Result<Message, gramme_wire::WireError> {
     }
 }
 
-/// The time from the end of a connection until a host has dialed again, and has found the port closed.
+/// The time from the end of a connection until a host has redialed and found the port closed.
 const REDIAL_NS: u64 = 40_000_000;
-/// The most polls at one instant, more than any run needs. A task that keeps waking itself would otherwise stop the
-/// clock.
+/// The maximum number of polls at one instant, more than any run needs. A task that keeps waking itself would otherwise stop the clock.
 const POLLS_PER_INSTANT_MAX: u32 = 50_000;

@@ -1,8 +1,8 @@
-//! The faults of a run, and when each happens: a list, made before the run, that can be printed, kept and shortened.
+//! The fault schedule of a run. It is generated beforehand, so that it can be printed, saved and shrunk.
 //!
-//! A list from which faults were removed can be run as well: if the fault that ends another is missing, the harness
-//! ends it after the work. [`draw`] limits the faults so that the cluster can recover: it empties at most one
-//! directory, only the disk of that one host loses or damages rows, and outages are short, with pauses between them.
+//! A schedule stays valid when faults are removed from it: if the entry that ends a fault is missing, the harness ends that fault after the
+//! work. [`draw`] limits the faults so that the cluster can recover: at most one directory is wiped, only that host's disk loses or damages
+//! rows, and outages are short, with pauses between them.
 
 use crate::workload::admin;
 use crate::workload::admin::Order;
@@ -30,17 +30,17 @@ pub enum Fault {
         /// The host that loses power.
         host: usize,
     },
-    /// The process of a host is asked to end: it finishes its requests, and is started again.
+    /// The process of a host shuts down gracefully: it finishes its requests, and is restarted.
     Drain { host: usize },
     /// A host that is down starts.
     Start { host: usize },
     /// The whole cluster loses power at one instant.
     PowerLoss,
-    /// The process of a host is killed, and its data directory is emptied.
+    /// The process of a host is killed, and its data directory is wiped.
     Wipe { host: usize },
     /// The harness copies what is durable in a host's data directory.
     Copy { host: usize },
-    /// The process of a host is killed, and its data directory is replaced by the last copy of it, if there is one.
+    /// The process of a host is killed, and its data directory is replaced with the last copy, if there is one.
     Restore { host: usize },
     /// The network delivers no frame from one host to another.
     Cut { from: usize, to: usize },
@@ -48,24 +48,24 @@ pub enum Fault {
     Mend { from: usize, to: usize },
     /// The network loses some frames.
     Loss {
-        /// How many frames of a thousand it loses.
+        /// How many frames per thousand it loses.
         permille: u32,
     },
     /// The network delivers some frames twice.
     Duplicate {
-        /// How many frames of a thousand arrive twice.
+        /// How many frames per thousand arrive twice.
         permille: u32,
     },
-    /// The network holds some frames back.
+    /// The network delays some frames.
     Hold {
-        /// How many frames of a thousand it holds back.
+        /// How many frames per thousand it delays.
         permille: u32,
-        /// The longest time for which it holds a frame back, in milliseconds.
+        /// The longest delay, in milliseconds.
         up_to_ms: u64,
     },
     /// Some sends fail because the sender's queue is full.
     Refuse {
-        /// How many sends of a thousand fail.
+        /// How many sends per thousand fail.
         permille: u32,
     },
     /// Every frame takes longer.
@@ -88,31 +88,31 @@ pub enum Fault {
     SyncError { host: usize },
     /// A disk is full, or has space again.
     Full { host: usize, full: bool },
-    /// A disk refuses some commits for the moment, because it is busy.
+    /// A disk temporarily refuses some commits, because it is busy.
     Busy {
         host: usize,
-        /// How many commits of a thousand it refuses.
+        /// How many commits per thousand it refuses.
         permille: u32,
     },
     /// Some reads of a disk fail.
     ReadErrors {
         host: usize,
-        /// How many reads of a thousand fail.
+        /// How many reads per thousand fail.
         permille: u32,
     },
-    /// The process of a host stops running, but does not end.
+    /// The process of a host is suspended.
     Freeze { host: usize },
     /// A frozen or paused process runs again.
     Thaw { host: usize },
-    /// A virtual machine is paused: its process stops running, and its clocks stand still.
+    /// A virtual machine is paused: its process is suspended, and its clocks stop.
     Pause {
         /// The host that is the virtual machine.
         host: usize,
     },
-    /// A time service begins or ends to correct the clocks of a host slowly.
+    /// A time service starts or stops slewing (gradually correcting) the clocks of a host.
     Slew {
         host: usize,
-        /// How much faster than usual the clocks run, in millionths; 0 ends the correction.
+        /// How much faster than usual the clocks run, in ppm; 0 ends the correction.
         ppm: i64,
     },
     /// The wall clock of a host jumps.
@@ -125,18 +125,17 @@ pub enum Fault {
     Rot { host: usize },
     /// One row of a host's home data disappears without a trace.
     SilentLoss { host: usize },
-    /// A disk begins or ceases to lie: while it lies, it reports syncs as done, but loses the data with the next power
-    /// failure.
+    /// A disk starts or stops lying. While it lies, it reports syncs as done, but loses the data at the next power failure.
     Lies { host: usize, lies: bool },
-    /// A disk stalls, so that no read and no sync ends, or it works again.
+    /// A disk stalls, so that no read or sync completes, or it resumes.
     Stall { host: usize, stalled: bool },
-    /// A host is destroyed. It comes back after the work if no administrator has declared it lost, or if
-    /// [`Knobs::lost_return`] is set.
+    /// A host is destroyed. It comes back after the work if no administrator has declared it lost, or if [`RunOptions::lost_return`] is
+    /// set.
     Destroy { host: usize },
-    /// This is no fault: an administrator gives an order at a node.
+    /// Not a fault: an administrator sends a command to a node.
     Order {
         host: usize,
-        /// The order.
+        /// The admin command.
         order: Order,
     },
     /// Writes to a disk fail, or succeed again.
@@ -148,8 +147,8 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Returns the name under which the log counts this fault each time that it takes effect. Returns none for the end
-    /// of a fault, and for faults that always take effect.
+    /// Returns the event that the log counts each time this fault takes effect. Returns `None` for the end of a fault, and for faults that
+    /// always take effect.
     pub fn kind(&self) -> Option<&'static str> {
         Some(match self {
             Fault::Crash { .. } => "fault: crash",
@@ -186,7 +185,7 @@ impl Fault {
     }
 }
 
-/// Draws the faults of a run, in order of time.
+/// Generates the faults of a run, sorted by time.
 pub fn draw(seed: u64, knobs: &Knobs) -> Vec<Timed> {
     let mut plan = Plan {
         rng: Rng::stream(seed, "nemesis", 0),
@@ -310,7 +309,7 @@ impl Plan {
             let set_right = rng.between(BEGIN_MS, length_ms);
             self.add(set_right, Fault::ClockJump { host, by_ms: -days });
         }
-        // A node that has just met its peers has not yet measured their clocks, and cannot correct its own.
+        // A node that has just connected to its peers has not measured their clocks yet, and cannot correct its own.
         let mut at = BEGIN_MS + MEASURED_MS;
         while at < length_ms {
             let lasts = rng.between(600, 4_000);
@@ -326,7 +325,7 @@ impl Plan {
         }
     }
 
-    /// Cuts one link, one host or one half of the cluster off, in one direction or in both.
+    /// Partitions off one link, one host or half of the cluster, in one direction or both.
     fn cut(&mut self, at: u64) {
         let lasts = self.rng.between(200, 2_000);
         let shape = self.rng.below(3);
@@ -402,16 +401,15 @@ impl Plan {
     }
 }
 
-/// In how many runs of a thousand one host's clocks are off by days, are corrected slowly, or stand still.
+/// In how many runs per thousand one host's clocks are off by days, slewed or paused.
 const CLOCKS_PERMILLE: u32 = 100;
-/// The time that nodes need to measure the clocks of their peers once they have met.
+/// The time that nodes need to measure their peers' clocks after connecting.
 const MEASURED_MS: u64 = 1_500;
 const DAY_MS: i64 = 24 * 3600 * 1000;
-/// The fastest correction: a twelfth, the rate at which time services correct a clock unless they are configured
-/// otherwise.
+/// The fastest slew: one twelfth, the default rate of time services.
 const SLEW_PPM_MAX: u64 = 83_333;
 
-/// The first faults and client steps begin after this time, when the nodes have met and know the bucket settings.
+/// The first faults and client steps begin after this time, when the nodes are connected and know the bucket settings.
 pub const BEGIN_MS: u64 = 500;
 
 #[cfg(test)]

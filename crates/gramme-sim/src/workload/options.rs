@@ -1,7 +1,6 @@
-//! The options of one run. They are drawn from the seed, printed with every failure, and kept with every regression.
+//! The options of one run. They are generated from the seed, printed with every failure, and saved with every regression.
 //!
-//! This is swarm testing: each seed has other hosts, other limits and other kinds of faults, so that no kind of fault
-//! hides the effects of another.
+//! This is swarm testing: each seed has different hosts, limits and kinds of faults, so that no kind of fault hides the effects of another.
 
 use crate::workload::Mix;
 use crate::workload::redis::RedisKnobs;
@@ -29,17 +28,17 @@ pub struct Knobs {
     pub clients: usize,
     /// The number of keys in each bucket.
     pub keys: usize,
-    /// How many of a hundred client steps use the first key of a bucket.
+    /// The percentage of client steps that use the first key of a bucket.
     pub hot_percent: u32,
     /// The time that a client gives the node for a request, in milliseconds.
     pub request_ms: u64,
-    /// How long a client waits for the answer to one attempt, in milliseconds.
+    /// How long a client waits for the response to one attempt, in milliseconds.
     pub attempt_ms: u64,
     /// The mean pause between two steps of a client, in milliseconds.
     pub think_ms: u64,
     /// The size of each shard's cache of decoded records, in bytes.
     pub cache_bytes: usize,
-    /// The most siblings that the bucket `own` allows.
+    /// The maximum number of siblings in the bucket `own`.
     pub siblings_max: u64,
     /// R for client steps that name none; 0 uses the bucket's setting.
     pub r: u8,
@@ -51,7 +50,7 @@ pub struct Knobs {
     pub disk: DiskProfile,
     /// How far wall clocks are off at the start, in milliseconds: one number per host.
     pub wall_offset_ms: Vec<i64>,
-    /// How much faster clocks run than true time, in millionths: one number per host.
+    /// How much faster clocks run than true time, in ppm: one number per host.
     pub drift_ppm: Vec<i64>,
     /// Whether the data directories are new, so that each node must first hear from its peers that it has lost
     /// nothing.
@@ -70,17 +69,16 @@ pub struct Knobs {
     /// Whether some writes are conditional.
     #[serde(default)]
     pub conditions: bool,
-    /// The shortest time between the expiry of a value and its replacement by a tombstone, in milliseconds.
+    /// The minimum time between the expiry of a value and its replacement with a tombstone, in milliseconds.
     #[serde(default = "never_buried")]
     pub expiry_after_ms: u64,
     /// Whether some writes are buffered: acknowledged before they are on disk.
     #[serde(default)]
     pub buffered: bool,
-    /// The time in which each home rereads all its rows once, in milliseconds.
+    /// The time in which each home scrubs all its rows once, in milliseconds.
     #[serde(default = "scrub_ms_usual")]
     pub scrub_ms: u64,
-    /// How much longer the healed cluster runs before the checkers judge it, in milliseconds, so that frames which
-    /// were held back for long still arrive.
+    /// How much longer the healed cluster runs before it is checked, in milliseconds, so that long-delayed frames still arrive.
     #[serde(default)]
     pub linger_ms: u64,
     /// The number of hosts beyond the first members. Each runs a node that asks to join. Without such hosts the ring
@@ -96,16 +94,16 @@ pub struct Knobs {
     /// The number of clients that change the fields of one hash.
     #[serde(default)]
     pub fields_clients: usize,
-    /// Which kind of collection stands in the place of that hash, counted from 0: hash, set, sorted set, list.
+    /// The type of that collection, from 0: hash, set, sorted set, list.
     #[serde(default)]
     pub fields_kind: usize,
-    /// Whether these clients also delete the whole, and remove elements on the condition that they have not changed.
+    /// Whether these clients also delete the whole collection, and remove elements on condition that they are unchanged.
     #[serde(default)]
     pub fields_cleared: bool,
     /// The number of clients that add to one counter and change its time to live.
     #[serde(default)]
     pub counter_clients: usize,
-    /// Whether these clients name some additions, and send them twice.
+    /// Whether these clients deduplicate some additions by request id, and send them twice.
     #[serde(default)]
     pub counter_named: bool,
     /// The number of clients that push to and pop from one queue.
@@ -128,7 +126,7 @@ pub enum Healer {
     /// Read repair: the harness reads every key once from all its homes.
     #[default]
     Reads,
-    /// The nodes themselves, by exchanges, refills and handoff; no client reads anything.
+    /// The nodes themselves, by anti-entropy, refills and handoff; no client reads anything.
     Exchange,
 }
 
@@ -138,31 +136,31 @@ pub enum Class {
     Crash,
     /// The power of the whole cluster fails.
     PowerLoss,
-    /// Links are cut, one way or both.
+    /// A network partition, one-way or both ways.
     Cut,
-    /// Frames are lost, doubled or late, or find the sender's queue full.
+    /// Frames are lost, duplicated or late, or the sender's queue is full.
     Weather,
     /// One host's network or disk is slow.
     Slow,
     /// Syncs fail, a disk is full, or a disk is busy.
     DiskFault,
     ReadError,
-    /// One directory is emptied.
+    /// One directory is wiped.
     Wipe,
-    /// A process stops running for a while, and then goes on.
+    /// A process is suspended for a while, and then resumes.
     Freeze,
     ClockJump,
     /// Rows of one disk are damaged.
     Rot,
     /// Disks stall, or become read-only.
     Stall,
-    /// One row of one disk disappears without a trace. Gramme promises nothing for this case, and it is seldom drawn.
+    /// One row of one disk disappears silently. Gramme guarantees nothing in this case, and it is rarely chosen.
     SilentLoss,
-    /// One disk lies about its syncs and loses power. Gramme promises nothing for this case, and it is seldom drawn.
+    /// One disk lies about its syncs and loses power. Gramme guarantees nothing in this case, and it is rarely chosen.
     Lies,
 }
 
-/// The kinds of faults that are drawn often.
+/// The common kinds of faults.
 pub const CLASSES: [Class; 10] = [
     Class::Crash,
     Class::PowerLoss,
@@ -189,7 +187,7 @@ impl Knobs {
         let hosts = rng.pick(&[3, 3, 4, 5, 5]);
         let n = rng.pick(&[3, 3, 3, 3, 3, 3, 2, 1]).min(hosts);
         let mut classes: Vec<Class> = CLASSES.into_iter().filter(|_| rng.chance(350)).collect();
-        // With N=1 a wiped disk loses data for ever, whatever the nodes do.
+        // With N=1, a wiped disk loses data forever, whatever the nodes do.
         if n == 1 {
             classes.retain(|class| *class != Class::Wipe);
         }
@@ -247,7 +245,7 @@ impl Knobs {
             drift_ppm: (0..hosts).map(|_| rng.below(800) as i64 - 400).collect(),
             begin_unproven: rng.chance(300),
             classes,
-            // Some runs heal by reads alone, to test that read repair makes homes equal without the exchanges.
+            // Some runs heal by reads alone, to test that read repair makes homes equal without anti-entropy.
             healer: if rng.chance(150) { Healer::Reads } else { Healer::Exchange },
             mix: Mix::Ordinary,
             audit_ms: rng.pick(&[800, 2_500, AUDIT_MS, AUDIT_MS]),
@@ -274,18 +272,18 @@ impl Knobs {
         if Rng::stream(seed, "counter knobs", 0).chance(COUNTER_PERMILLE) {
             knobs.counter_clients = 2;
         }
-        // With `Healer::Reads` the checkers look at the disks only once, when a tombstone for an expired value may not
-        // have reached all homes.
+        // With `Healer::Reads`, the checkers read the disks only once, when the tombstone of an expired value may not have reached all
+        // homes.
         if knobs.healer == Healer::Reads {
             knobs.expiry_after_ms = HOUR_MS;
         }
         knobs
     }
 
-    /// Draws in some runs how the ring changes.
+    /// Enables ring changes in some runs.
     fn draw_ring(&mut self, seed: u64, loses: bool) {
         let rng = &mut Rng::stream(seed, "ring knobs", 0);
-        // New homes get their data by exchanges, which `Healer::Reads` switches off.
+        // New homes get their data by anti-entropy, which `Healer::Reads` switches off.
         if !rng.chance(RING_PERMILLE) || self.healer == Healer::Reads {
             return;
         }
@@ -299,8 +297,8 @@ impl Knobs {
         self.grow_machines(rng);
     }
 
-    /// Draws in some runs clients that change a hash or a queue. A node notices a damaged or missing row of an element only when it reads
-    /// the whole collection, so the disks of these runs lose no single rows.
+    /// Adds clients that change a hash or a queue to some runs. A node notices a damaged or missing element row only when it reads the
+    /// whole collection, so the disks of these runs never lose single rows.
     fn draw_fields(&mut self, seed: u64) {
         let rng = &mut Rng::stream(seed, "fields knobs", 0);
         let loses_rows = |class: &Class| matches!(class, Class::Rot | Class::SilentLoss | Class::Lies);
@@ -312,7 +310,7 @@ impl Knobs {
         }
     }
 
-    /// Draws clocks for the hosts that have none yet.
+    /// Generates clocks for the hosts that have none yet.
     pub fn grow_machines(&mut self, rng: &mut Rng) {
         let machines = self.machines();
         self.wall_offset_ms.resize_with(machines, || rng.below(20) as i64);
@@ -329,12 +327,12 @@ impl Knobs {
         self.loses_node || self.classes.iter().any(|class| class.loses())
     }
 
-    /// Whether nodes replace expired values by tombstones during the run.
+    /// Whether nodes replace expired values with tombstones during the run.
     pub fn buries(&self) -> bool {
         self.expiry_after_ms < HOUR_MS
     }
 
-    /// Returns the most steps that one client takes.
+    /// Returns the maximum number of steps of one client.
     pub fn steps_max(&self) -> usize {
         let of_length = self.length_ms as usize / 30;
         (if self.clients > CROWD { 2 * STEPS_MAX } else { STEPS_MAX }).max(of_length)
@@ -353,19 +351,19 @@ fn never_buried() -> u64 {
     HOUR_MS
 }
 
-/// In how many runs of a thousand the ring changes.
+/// In how many runs per thousand the ring changes.
 const RING_PERMILLE: u32 = 300;
-/// In how many runs of a thousand clients change a hash, if the disks allow it.
+/// In how many runs per thousand clients change a hash, if the disks allow it.
 const FIELDS_PERMILLE: u32 = 350;
-/// In how many runs of a thousand clients use a queue, if the disks allow it.
+/// In how many runs per thousand clients use a queue, if the disks allow it.
 const QUEUE_PERMILLE: u32 = 250;
-/// In how many runs of a thousand a client watches keys.
+/// In how many runs per thousand a client watches keys.
 const WATCHES_PERMILLE: u32 = 300;
-/// How many runs of a thousand have clients that add to a counter.
+/// In how many runs per thousand clients add to a counter.
 const COUNTER_PERMILLE: u32 = 300;
 /// An hour, which is longer than any run.
 pub const HOUR_MS: u64 = 3_600_000;
-/// In how many runs of a thousand the rows are in a log.
+/// In how many runs per thousand the disks use the log engine.
 const LOG_PERMILLE: u32 = 300;
 const STEPS_MAX: usize = 160;
 /// A run with more clients than this is meant to overload the cluster.

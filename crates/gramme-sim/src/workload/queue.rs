@@ -1,7 +1,7 @@
 //! Clients that use one list or stream as a queue, with the conditional writes behind LPOP, RPOP and XADD.
 //!
-//! Each client reads the queue, pauses so that others get in between, and then writes on the condition that what it read
-//! still holds. Every item has a value of its own.
+//! Each client reads the queue, pauses so that others can interleave, and then writes on condition that what it read still holds. Every
+//! item has a unique value.
 
 use crate::check::history::History;
 use crate::harness::cluster::Cluster;
@@ -97,7 +97,7 @@ impl QueueClient {
         let kind = if self.knobs.queue_is_stream { Kind::Stream } else { Kind::List };
         let queue = shown(&got.record, 0).unwrap_or_else(|| Elements::new(kind).into());
         let value = Bytes::from(format!("item {}-{}", self.number, self.writes));
-        // A stream keeps its last entry, so that its ids go on.
+        // A stream keeps its last entry, so that its ids keep increasing.
         let can_pop = queue.len() > usize::from(kind == Kind::Stream);
         let at_front = self.rng.chance(500);
         if can_pop && self.rng.chance(450) {
@@ -187,7 +187,7 @@ fn edits_of(kind: Kind, name: &Bytes, to: To) -> Edits {
     Edits { kind, clears: false, list: vec![Edit { name: name.clone(), to }] }
 }
 
-/// The most writes of one client, so that long scenarios stay cheap.
+/// The maximum number of writes of one client, so that long scenarios stay cheap.
 const WRITES_MAX: u32 = 100;
 /// The first client number in the request ids of these clients, above those of all others.
 const FIRST_CLIENT: u128 = 1 << 34;

@@ -1,5 +1,5 @@
-//! Simulated Redis clients. They send the workload of [`gramme_check::redis`] as real commands, scripts and
-//! transactions through several nodes. [`crate::check::redis`] judges what they record.
+//! Simulated Redis clients. They send the workload of [`gramme_check::redis`] as real commands, scripts and transactions through several
+//! nodes. [`crate::check::redis`] checks what they record.
 
 mod client;
 pub(crate) mod phases;
@@ -17,10 +17,9 @@ pub struct RedisKnobs {
     pub mixes: Vec<String>,
     /// When the clients begin, in simulated milliseconds.
     pub from_ms: u64,
-    /// When the clients begin their last request at the latest.
+    /// The latest time at which a client begins a request.
     pub until_ms: u64,
-    /// The clients work in bursts, all at the same time, so that few requests cause much contention. A burst begins
-    /// with this period.
+    /// The time between two bursts. All clients work in simultaneous bursts, so that few requests cause much contention.
     pub period_ms: u64,
     /// How many requests each client sends in a burst.
     pub burst: usize,
@@ -31,7 +30,7 @@ pub struct RedisKnobs {
     /// Whether nodes can reach each other throughout. Then no request may fail, and the history must be strictly
     /// serializable.
     pub is_healthy: bool,
-    /// Whether a torn transaction breaks a rule. A kept failure sets this; other runs only count them.
+    /// Whether a torn transaction breaks a rule. A saved failure sets this; other runs only count them.
     #[serde(default)]
     pub forbids_tearing: bool,
     /// Whether the cluster sends keyspace notifications.
@@ -40,7 +39,7 @@ pub struct RedisKnobs {
 }
 
 impl RedisKnobs {
-    /// Draws clients that work from `from_ms` to `until_ms`, and send about `requests` requests together.
+    /// Generates clients that work from `from_ms` to `until_ms`, and send about `requests` requests in total.
     pub fn draw(rng: &mut Rng, from_ms: u64, until_ms: u64, requests: usize) -> RedisKnobs {
         let clients = rng.between(3, 7) as usize;
         let burst = rng.pick(&[3, 8, 20]);
@@ -65,7 +64,7 @@ impl RedisKnobs {
         self.mixes = mixes.iter().map(|mix| mix.as_str().to_owned()).collect();
     }
 
-    /// Returns the most requests that the clients send together.
+    /// Returns the maximum total number of requests.
     pub fn requests_max(&self) -> u64 {
         (self.until_ms - self.from_ms).div_ceil(self.period_ms) * (self.burst * self.clients) as u64
     }
@@ -75,7 +74,7 @@ impl RedisKnobs {
 #[derive(Debug, Default)]
 pub struct Phase {
     pub operations: Vec<Operation>,
-    /// Each failed request with its reason, unless its door was down, stopping or no member.
+    /// Each failed request with its reason, unless its door was down, stopping or not a member.
     pub failures: Vec<String>,
 }
 
@@ -84,7 +83,7 @@ pub struct Phase {
 pub struct RedisHistory {
     pub is_healthy: bool,
     pub forbids_tearing: bool,
-    /// Whether a process has ended during the run.
+    /// Whether any process stopped during the run.
     pub has_crashes: bool,
     /// How far the clocks of two nodes may differ, in microseconds; `None` if that is unknown.
     pub clock_error_us: Option<u64>,

@@ -61,7 +61,7 @@ impl Watcher {
         }
     }
 
-    /// Returns the key's tag once it differs from `tag`, or at the timeout. `None` if no home answers.
+    /// Returns the key's tag once it differs from `tag`, or at the timeout. `None` if no home replies.
     async fn watch(&self, host: usize, key: &Key, tag: u64) -> Option<u64> {
         let call = Call::new(WATCH_MS, Request::Watch(key.clone(), tag));
         let called = pin!(self.cluster.call(host, call, Box::new(|_, _| {})));

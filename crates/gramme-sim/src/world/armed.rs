@@ -1,18 +1,17 @@
-//! The library's part of the trip-wire: a mark on each thread that is running simulated code.
+//! The library's part of the tripwire: a flag on each thread that is running simulated code.
 //!
-//! While the mark is set, no code on the thread may read a clock, ask the system for random numbers, start a thread,
-//! open a file or make a socket, because two runs of one seed would then differ. The binary defines the C functions
-//! behind those calls, and they check the mark. A library cannot define them, so under `cargo test` only the hashes of
-//! runs show such calls.
+//! While the flag is set, the thread must not read a clock, get random numbers from the system, start a thread, open a file or create a
+//! socket, because two runs of one seed would then differ. The binary overrides the C functions behind those calls, and they check the
+//! flag. A library cannot override them, so under `cargo test` such calls show only as differing run hashes.
 
 use std::cell::{Cell, RefCell};
 
-/// Removes the mark, so that the caller may use the system for its report. Returns whether the mark was set.
+/// Clears the flag, so that the caller may use the system for its report. Returns whether the flag was set.
 pub fn disarm() -> bool {
     ARMED.with(|armed| armed.replace(false))
 }
 
-/// Notes a forbidden call. The run on this thread then fails, and its report names the first such call.
+/// Records a forbidden call. The run on this thread then fails, and its report names the first such call.
 pub fn report(call: String) {
     TOUCHED.with(|touched| touched.borrow_mut().get_or_insert(call).len());
 }
@@ -22,7 +21,7 @@ pub fn take_report() -> Option<String> {
     TOUCHED.with(|touched| touched.borrow_mut().take())
 }
 
-/// Runs `work` with the mark set.
+/// Runs `work` with the flag set.
 pub fn while_armed<T>(work: impl FnOnce() -> T) -> T {
     ARMED.with(|armed| armed.set(true));
     let result = work();
@@ -30,7 +29,7 @@ pub fn while_armed<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Runs `work` without the mark. It is for calls that reach outside and keep a run reproducible all the same.
+/// Runs `work` with the flag cleared, for calls that reach outside but keep a run reproducible.
 pub fn exempt<T>(work: impl FnOnce() -> T) -> T {
     let was_armed = disarm();
     let result = work();

@@ -1,5 +1,5 @@
-//! The clocks of one host. The monotonic clock starts with the process and runs a little fast or slow. The wall clock
-//! is wrong, drifts and jumps. A time service corrects both slowly, and both stand still while the host is paused.
+//! The clocks of one host. The monotonic clock starts with the process and runs a little fast or slow. The wall clock has an offset, drifts
+//! and jumps. A time service slews both, and both stop while the host is paused.
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HostClock {
@@ -9,15 +9,15 @@ pub struct HostClock {
     pub shown: u64,
     /// When the host was paused, if it is paused.
     pub paused_at: Option<u64>,
-    /// The total time for which both clocks have stood still, in nanoseconds.
+    /// The total time for which both clocks were paused, in nanoseconds.
     pub lost: u64,
     /// The true time since which the wall clock has had its present speed, in milliseconds.
     pub wall_since_ms: i64,
-    /// How much faster than true time the monotonic clock runs, in millionths.
+    /// How much faster than true time the monotonic clock runs, in ppm.
     pub mono_ppm: i64,
     /// How far the wall clock is off, in milliseconds.
     pub wall_offset_ms: i64,
-    /// How much faster than true time the wall clock runs, in millionths.
+    /// How much faster than true time the wall clock runs, in ppm.
     pub wall_ppm: i64,
 }
 
@@ -57,7 +57,7 @@ impl HostClock {
         (self.mono_ppm, self.wall_ppm) = (ppm, ppm);
     }
 
-    /// Ends a pause. The clocks go on as if no time had passed.
+    /// Ends a pause. The clocks continue as if no time had passed.
     pub fn go_on(&mut self, now: u64) {
         let Some(paused_at) = self.paused_at.take() else { return };
         let lost = now - paused_at;

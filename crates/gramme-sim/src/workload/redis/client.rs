@@ -26,7 +26,7 @@ pub(super) struct Shared {
     pub(super) cluster: Cluster,
     /// The hosts at which clients connect.
     pub(super) doors: Vec<usize>,
-    /// The hosts that may be down, stopping or no members. Their refusals are no failures of the cluster.
+    /// The hosts that may be down, stopping or not members. Their refusals do not count as failures of the cluster.
     pub(super) transient: BTreeSet<usize>,
     pub(super) r: Option<Level>,
     pub(super) w: Option<Level>,
@@ -54,7 +54,7 @@ impl RedisClient {
         self.door = (self.rng.pick(&self.shared.doors), self.rng.index(self.shared.cluster.world().shards()));
     }
 
-    /// Sends a request, and returns it with its replies and the reason of a failure that has no excuse.
+    /// Sends a request. Returns it with its replies and, if it failed unexpectedly, the reason.
     pub(super) async fn send(&mut self, request: RedisRequest) -> (Operation, Option<String>) {
         let world = self.shared.cluster.world().clone();
         let (host, invoked) = (self.door.0, world.now() / 1000);
@@ -183,7 +183,7 @@ fn command(words: &Words) -> Command {
     Command::new(0, words.iter().cloned().map(Bytes::from).collect())
 }
 
-/// Returns a reply as a client of RESP2 sees it, and notes the reason of a failure.
+/// Returns a reply as a RESP2 client sees it, and records the reason for a failure.
 fn from_wire(reply: &WireReply, reason: &mut Option<String>) -> Reply {
     match reply {
         WireReply::Ok => Reply::ok(),
@@ -208,7 +208,7 @@ fn from_failure(failure: &Failure, reason: &mut Option<String>) -> Reply {
     if failure.outcome == Outcome::NotApplied { Reply::NotApplied } else { Reply::MaybeApplied }
 }
 
-/// After how many requests of a thousand a client moves to another door.
+/// After how many requests per thousand a client moves to another door.
 const RECONNECT_PERMILLE: u32 = 100;
 /// How much longer than its timeout a client waits for a request.
 const GRACE_MS: u64 = 500;

@@ -65,7 +65,7 @@ impl<'a> Phases<'a> {
     ) -> Vec<LocalBoxFuture<'static, ()>> {
         let mut mixes = Mix::ALL.to_vec();
         mixes.retain(|mix| knobs.mixes.iter().any(|name| name == mix.as_str()));
-        // With wrong clocks nobody can say when a lease ends.
+        // With wrong clocks, the end of a lease is unpredictable.
         if self.clock_error_us.is_none() {
             mixes.iter_mut().filter(|mix| **mix == Mix::Lease).for_each(|mix| *mix = Mix::Lock);
         }
@@ -78,7 +78,7 @@ impl<'a> Phases<'a> {
         (0..knobs.clients).map(client).collect()
     }
 
-    /// In a healthy run every lock must end with its round, long before its timeout.
+    /// In a healthy run, every lock must be released with its round, long before its timeout.
     pub(crate) fn after_work(&self) {
         if self.knobs.is_healthy {
             self.pause(RELEASE_MS);
@@ -190,7 +190,7 @@ fn transient_hosts(plan: &Plan) -> BTreeSet<usize> {
     stopping.chain(plan.knobs.hosts..plan.knobs.machines()).collect()
 }
 
-/// Returns how far the clocks of two nodes can differ while clients work, if no clock is plainly wrong.
+/// Returns how far the clocks of two nodes can differ while clients work, unless a clock is clearly wrong.
 fn clock_error_us(plan: &Plan) -> Option<u64> {
     let is_steady =
         |fault| !matches!(fault, Fault::ClockJump { .. } | Fault::Pause { .. } | Fault::Slew { .. });
