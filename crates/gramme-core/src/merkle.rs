@@ -1,16 +1,16 @@
-//! A hash tree over one partition's records. With it two replicas find out where their records differ without listing
-//! them all (the paper, 4.7).
+//! A Merkle tree over one partition's records. Two replicas use it to find where their records differ without listing them all (the paper,
+//! 4.7).
 //!
-//! A key's *item* is a hash of the key, the dots of its siblings in order, and their checksums. A leaf is the XOR of
-//! the items of its keys, and a node above is the XOR of its sixteen children. So a change of a record costs two XORs,
-//! and the order of changes does not matter. Only the leaves are stored. A tree can be folded to a smaller depth: if
-//! the trees of two replicas differ in depth, the replicas compare them at the smaller one.
+//! A key's *item* is a hash of the key, the dots of its siblings in order, and their checksums. A leaf is the XOR of the items of its keys,
+//! and an inner node is the XOR of its sixteen children. So changing a record costs two XORs, and the order of changes does not matter.
+//! Only the leaves are stored. A tree can be folded to a smaller depth: replicas whose trees differ in depth compare them at the smaller
+//! one.
 //!
-//! An item does not contain the record's clock: replicas cut clocks down at different moments, and readers see only
-//! siblings. So the tree also shows differences that clocks do not show. For example, one replica has removed the
-//! second copy of a retried write, or a disk has silently lost a sibling.
+//! An item does not include the record's clock: replicas strip clocks at different times, and readers see only siblings. So the tree also
+//! reveals differences that clocks do not, for example when one replica has removed the duplicate of a retried write, or a disk has
+//! silently lost a sibling.
 //!
-//! The tree tells on which leaves two replicas differ, but not *what* differs.
+//! The tree shows in which leaves two replicas differ, but not *what* differs.
 
 use crate::codec::{BadBytes, Glance, Reader, Writer};
 use crate::id::{Dot, Key};
@@ -50,7 +50,7 @@ pub fn item_of_one(key: &Key, record: &Glance<'_>) -> Item {
 fn item_of(key: &Key, siblings: impl ExactSizeIterator<Item = (Dot, u64)>) -> Item {
     let key = key.as_bytes();
     let len = 4 + key.len() + 24 * siblings.len();
-    // Each write computes two items, so those of short keys need no memory of their own.
+    // Each write computes two items, so short keys avoid an allocation.
     let (mut short, mut long) = ([0; 256], Vec::new());
     let bytes = if len <= short.len() {
         &mut short[..len]
@@ -80,14 +80,13 @@ pub fn leaf_of(key: &[u8], depth: u8) -> u32 {
     (xxh3_64_with_seed(key, LEAF_SEED) >> (64 - 4 * u32::from(depth))) as u32
 }
 
-/// Returns the least depth at which a tree of so many keys has at most [`KEYS_PER_LEAF`] per leaf on average, or
-/// [`DEPTH_MAX`].
+/// Returns the least depth at which a tree with this many keys has at most [`KEYS_PER_LEAF`] per leaf on average, or [`DEPTH_MAX`].
 pub fn depth_for(keys: u64) -> u8 {
     let enough = |depth: &u8| keys <= KEYS_PER_LEAF << (4 * u32::from(*depth));
     (DEPTH_MIN..DEPTH_MAX).find(enough).unwrap_or(DEPTH_MAX)
 }
 
-/// The hash tree of one partition; see the module.
+/// The Merkle tree of one partition.
 #[derive(Clone, Debug)]
 pub struct Tree {
     depth: u8,
@@ -97,7 +96,7 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Returns an empty tree. A depth below [`DEPTH_MIN`] or above [`DEPTH_MAX`] becomes that limit.
+    /// Returns an empty tree. The depth is clamped to [`DEPTH_MIN`]`..=`[`DEPTH_MAX`].
     pub const fn new(depth: u8) -> Tree {
         let depth = if depth < DEPTH_MIN { DEPTH_MIN } else { depth };
         let depth = if depth > DEPTH_MAX { DEPTH_MAX } else { depth };

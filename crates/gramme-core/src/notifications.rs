@@ -1,5 +1,4 @@
-//! Keyspace notifications: the cluster's setting `notify-keyspace-events`, and the messages that it asks for
-//! (`docs/notifications.md`).
+//! Keyspace notifications: the cluster-wide setting `notify-keyspace-events`, and the messages that it enables (`docs/notifications.md`).
 
 mod event;
 
@@ -51,7 +50,7 @@ impl Flags {
     }
 }
 
-/// Writes the letters as CONFIG GET of Redis 7.2 does, which leaves out `n` beside `A`.
+/// Formats the letters like CONFIG GET in Redis 7.2, which omits `n` when `A` is set.
 impl fmt::Display for Flags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let has_all = self.0 & ALL_CLASSES == ALL_CLASSES;
@@ -68,8 +67,8 @@ impl fmt::Display for Flags {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Notifications {
     pub flags: Flags,
-    /// Since when `expired` is wanted, in milliseconds since 1970. Values that expired earlier stay on disk for a while, and must
-    /// not cause events now.
+    /// When `expired` was enabled, in milliseconds since 1970. Values that expired earlier stay on disk for a while, and must not cause
+    /// events now.
     pub expired_since_ms: u64,
 }
 

@@ -1,22 +1,21 @@
-//! What became of a write, and whether a failed one may have changed anything. By the outcome clients decide whether
-//! they can safely send a write again (`docs/protocol.md#retries`), so a wrong outcome is as bad as a lost write.
+//! The result of a write, and whether a failed one may have changed anything. Clients use it to decide whether they can safely retry
+//! (`docs/protocol.md#retries`), so a wrong outcome is as bad as a lost write.
 
 use core::fmt;
 
-/// What became of a write.
+/// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Outcome {
-    /// The write exists nowhere: the coordinator neither sent it nor tried to store it, or every node that was asked
-    /// says that it did not take it.
+    /// The write exists nowhere: the coordinator neither sent it nor tried to store it, or every node that received it has refused it.
     NotApplied,
-    /// Something of the write may exist and may show up at any later time. Nothing is rolled back.
+    /// The write may exist on some nodes, and may become visible at any later time. Nothing is rolled back.
     MaybeApplied,
-    /// The write is durable on as many nodes as were asked for, the coordinator among them.
+    /// The write is durable on the requested number of nodes, including the coordinator.
     Applied,
 }
 
 impl Outcome {
-    /// Returns the word that code, logs, metrics and answers use.
+    /// Returns the name used in code, logs, metrics and responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Outcome::NotApplied => "not_applied",

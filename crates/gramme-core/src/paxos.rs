@@ -1,22 +1,20 @@
-//! Settles which layout becomes the next version when two administrators commit different ones. It runs single-decree
-//! Paxos once for each version of a lineage, among the members of the version before (`docs/protocol.md#ring-changes`).
+//! Decides which layout becomes the next version when two administrators commit different ones. It runs single-decree Paxos once for each
+//! version of a lineage, among the members of the previous version (`docs/protocol.md#ring-changes`).
 //!
-//! To settle a [`Decree`], a proposer asks two questions. First the [`Proposer`] asks the members to *promise* that
-//! they will ignore lower [`Ballot`]s. If some members have accepted a proposal before, the proposer continues with the
-//! one of the highest ballot, else with its own. Then it asks them to *accept* that proposal. A proposal that a
-//! majority has accepted under one ballot is chosen for ever. The list of members that accepted is its [`Certificate`].
+//! Settling a [`Decree`] takes two phases. First the [`Proposer`] asks the members to *promise* that they will ignore lower [`Ballot`]s. If
+//! some members have already accepted a proposal, the proposer continues with the one with the highest ballot, and otherwise with its own.
+//! Then it asks them to *accept* that proposal. A proposal that a majority has accepted under one ballot is chosen forever. The list of
+//! members that accepted is its [`Certificate`].
 //!
-//! Invariant: at most one proposal is chosen for a decree, even if messages are lost, doubled, late or
-//! reordered and nodes crash, as long as no acceptor forgets what it answered. So the caller sends an
-//! [`Acceptor`]'s answer only once the state behind it is durable.
+//! Invariant: at most one proposal is chosen for a decree, even if messages are lost, duplicated, delayed or reordered and nodes crash, as
+//! long as no acceptor forgets what it replied. So the caller sends an [`Acceptor`]'s reply only once the state behind it is durable.
 //!
-//! An acceptor answers for one decree only, the one after the last that it knows to be settled. If an acceptor has not
-//! learned the layout before the decree, the proposer sends it that layout first. So an acceptor's state does not grow,
-//! and no settled decree is opened again.
+//! An acceptor takes part in only one decree, the one after the last that it knows to be settled. If an acceptor has not learned the layout
+//! before the decree, the proposer sends it that layout first. So an acceptor's state does not grow, and no settled decree is reopened.
 //!
-//! This module only decides; it sends nothing and waits for nothing. Only ring changes use it: reads and writes of keys
-//! never need a majority of members. It does not read the bytes of a layout. The code that receives them from a peer or
-//! a client checks that they have the hash that the proposal names.
+//! This module only decides; it sends nothing and waits for nothing. Only ring changes use it: reads and writes of keys never need a
+//! majority of members. It does not parse the bytes of a layout. The code that receives them from a peer or a client checks them against
+//! the proposal's hash.
 
 mod acceptor;
 mod certificate;
@@ -37,8 +35,7 @@ use core::fmt;
 /// version of an earlier one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Decree {
-    /// 0 in a new cluster. It grows by one each time an administrator forces a layout because a majority was lost for
-    /// good.
+    /// 0 in a new cluster. It grows by one each time an administrator forces a layout because a majority was permanently lost.
     pub lineage: u64,
     pub version: u64,
 }
@@ -77,7 +74,7 @@ pub struct Ballot {
     pub attempt: u64,
 }
 
-/// A layout that someone wants to commit.
+/// A proposed layout.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Proposal {
     pub hash: LayoutHash,
@@ -128,11 +125,10 @@ impl Request {
 pub struct Reply {
     pub decree: Decree,
     pub ballot: Ballot,
-    /// The acceptor's answer.
     pub says: Says,
 }
 
-/// An acceptor's answer.
+/// An acceptor's vote on a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Says {
     /// The acceptor will ignore lower ballots. Carries what it had accepted before, if anything.
@@ -265,5 +261,5 @@ pub fn read_reply(r: &mut Reader<'_>) -> Result<Reply, BadBytes> {
     Ok(Reply { decree, ballot, says })
 }
 
-/// No sound proposer reaches a higher round, so a message that names one is damaged.
+/// No correct proposer reaches a higher round, so a message with one is corrupt.
 const ROUND_MAX: u64 = 1 << 48;

@@ -1,23 +1,22 @@
-//! Counts the answers to a request. A quorum counts *distinct nodes*, never messages, and does not depend on the way by
-//! which an answer arrived.
+//! Counts the replies to a request. A quorum counts *distinct nodes*, never messages, regardless of the route by which a reply arrived.
 //!
 //! Invariant: once the verdict is [`Verdict::Reached`], it never changes.
 
 use crate::id::NodeId;
 use alloc::vec::Vec;
 
-/// Whether enough nodes have answered.
+/// Whether enough nodes have replied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Too few nodes have answered, but enough of the others still may.
+    /// Too few nodes have replied, but enough of the others still may.
     Pending,
-    /// As many distinct nodes as needed have answered.
+    /// Enough distinct nodes have replied.
     Reached,
-    /// Too few nodes have answered or still may.
+    /// The quorum can no longer be reached.
     Impossible,
 }
 
-/// The count of the answers to one request.
+/// Tracks the replies to one request.
 #[derive(Clone, Debug)]
 pub struct Quorum {
     need: usize,
@@ -27,20 +26,20 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Returns a count that is reached once `need` distinct nodes have answered, `need_homes` of them homes
-    /// (`pr`/`pw`; 0 asks for no homes).
+    /// Returns a quorum that is reached once `need` distinct nodes have replied, `need_homes` of them homes (`pr`/`pw`; 0 requires no
+    /// homes).
     pub fn new(need: usize, need_homes: usize) -> Quorum {
         Quorum { need, need_homes, acked: Vec::new(), pending: Vec::new() }
     }
 
-    /// Notes that a node has been asked and may answer.
+    /// Records that the request was sent to a node, which may reply.
     pub fn asked(&mut self, node: NodeId, home: bool) {
         if !self.has_acked(node) && !self.pending.iter().any(|p| p.0 == node) {
             self.pending.push((node, home));
         }
     }
 
-    /// Notes that a node has answered as wanted.
+    /// Records a node's successful reply.
     pub fn ack(&mut self, node: NodeId, home: bool) {
         self.pending.retain(|p| p.0 != node);
         if !self.has_acked(node) {
@@ -48,12 +47,12 @@ impl Quorum {
         }
     }
 
-    /// Notes that a node has refused, failed or cannot be reached. If it has acknowledged before, that still counts.
+    /// Records that a node has refused, failed or is unreachable. An earlier acknowledgement still counts.
     pub fn fail(&mut self, node: NodeId) {
         self.pending.retain(|p| p.0 != node);
     }
 
-    /// Returns whether enough nodes have answered, or still can.
+    /// Returns whether enough nodes have replied, or still can.
     pub fn verdict(&self) -> Verdict {
         let homes = |set: &[(NodeId, bool)]| set.iter().filter(|p| p.1).count();
         if self.acked.len() >= self.need && homes(&self.acked) >= self.need_homes {
@@ -71,27 +70,27 @@ impl Quorum {
         self.acked.iter().any(|p| p.0 == node)
     }
 
-    /// Whether this node was asked and has neither answered nor failed.
+    /// Whether this node was sent the request and has neither replied nor failed.
     pub fn is_pending(&self, node: NodeId) -> bool {
         self.pending.iter().any(|p| p.0 == node)
     }
 
-    /// Returns how many homes have answered.
+    /// Returns how many homes have replied.
     pub fn homes(&self) -> usize {
         self.acked.iter().filter(|p| p.1).count()
     }
 
-    /// Returns how many fallbacks have answered.
+    /// Returns how many fallbacks have replied.
     pub fn fallbacks(&self) -> usize {
         self.acked.len() - self.homes()
     }
 
-    /// Returns how many nodes have answered.
+    /// Returns how many nodes have replied.
     pub fn acks(&self) -> usize {
         self.acked.len()
     }
 
-    /// Returns how many nodes must answer.
+    /// Returns how many nodes must reply.
     pub fn need(&self) -> usize {
         self.need
     }

@@ -5,7 +5,7 @@
 //! or a value that expired some time ago. Then
 //!
 //! * the replica removes a record that holds only dead siblings, if its whole clock lies below R: [`reclaimable`];
-//! * if a record changes whose whole clock lay below R, the replica drops the old dots from its clock: [`lean`];
+//! * if a record changes whose whole clock lay below R, the replica drops the old dots from its clock: [`strip_clock`];
 //! * if a state shows a sibling below R that the replica lacks, the sibling was overwritten or removed. The state is
 //!   late, unless its sender's frontier reaches R in every incarnation: [`admit`], and for reads [`fill`].
 //!
@@ -13,9 +13,9 @@
 //! removes a record, it also forgets which writes were overwritten ([`crate::record::Spent`]). So a retry that arrives
 //! after that can leave one false sibling, but cannot cause a loss.
 //!
-//! Every function that needs to know what is dead takes `past_ms`: values that expired then or earlier are. It is 0
-//! while a node is not sure of the time, and then no value is dead. Homes may have slightly different times, so one
-//! home may remove a record a moment before the others do. That is no difference that anybody repairs.
+//! Every function that needs to know what is dead takes `past_ms`: values that expired at or before that time are dead. It is 0 while a
+//! node is unsure of the time, and then no value is dead. Homes may have slightly different times, so one may remove a record a moment
+//! before the others do. That difference is not repaired.
 //!
 //! No rule here waits for a certain time after a delete: there is no grace period.
 
@@ -40,11 +40,11 @@ pub fn furthest<'a>(reports: impl IntoIterator<Item = Option<&'a Frontier>>) -> 
     Frontier::from_bases(reports.into_iter().flatten().flat_map(|report| report.bases().iter().copied()))
 }
 
-/// Holds the frontier back by one exchange. A home takes what all homes have seen as its frontier only once all have
-/// also seen whatever any of them had seen at that time.
+/// Holds the frontier back by one exchange. A home adopts what all homes have seen as its frontier only once all have also seen whatever
+/// any of them had seen at that time.
 ///
-/// So a tombstone below the frontier stays until every home has the writes that another home took without having seen
-/// the tombstone. In an `lww` bucket it hides such writes if they are older, and they would show without it.
+/// So a tombstone below the frontier stays until every home has the writes that another home accepted without having seen the tombstone. In
+/// an `lww` bucket it hides such writes if they are older; without it they would become visible.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settling {
     /// What all homes had seen, and the furthest that any had seen, when this home last asked.
@@ -62,8 +62,8 @@ impl Settling {
     }
 }
 
-/// Whether a record shows readers nothing: it holds only dead siblings, or none. A record has no siblings if all its
-/// writes were overwritten and the one that did so is not here.
+/// Whether a record has nothing for readers: it holds only dead siblings, or none. A record has no siblings if all its writes were
+/// overwritten and the overwriting one is not here.
 pub fn is_dead(record: &Record, past_ms: u64) -> bool {
     !record.is_empty() && record.siblings().iter().all(|sibling| sibling.is_dead(past_ms))
 }
@@ -78,12 +78,12 @@ pub fn reclaimable(record: &Record, frontier: &Frontier, past_ms: u64) -> bool {
     frontier.covers_clock(&record.clock)
 }
 
-/// Cuts down the clock of a record that a home has changed, if the clock has more than `runs_max` runs. `before` is the
-/// home's record before the change.
+/// Strips old dots from the clock of a record that a home has changed, if the clock has more than `intervals_max` intervals. `before` is
+/// the home's record before the change.
 ///
-/// If all homes have seen the whole past of `before`, then no home still has a value that this past had overwritten. So
-/// the new clock need not cover it. The clock keeps everything above the frontier, and the siblings that the record had
-/// before the change, which other homes may still have.
+/// If all homes have seen the whole history of `before`, no home still has a value that this history overwrote, so the new clock need not
+/// cover it. The clock keeps everything above the frontier, and the siblings that the record had before the change, which other homes may
+/// still have.
 pub fn lean(after: Record, before: &Record, frontier: &Frontier, runs_max: usize) -> Record {
     let is_seen = frontier.covers_clock(&before.clock);
     if after.clock.intervals().len() <= runs_max || frontier.is_none() || !is_seen {
@@ -94,14 +94,14 @@ pub fn lean(after: Record, before: &Record, frontier: &Frontier, runs_max: usize
     after.with_clock(clock)
 }
 
-/// Returns what a clock covers beyond the frontier. Some of the runs may be empty.
+/// Returns what a clock covers beyond the frontier. Some of the intervals may be empty.
 fn above<'a>(clock: &'a Clock, frontier: &'a Frontier) -> impl Iterator<Item = Interval> + 'a {
     let cut = |run: &Interval| run.lo.max(frontier.base(run.incarnation)).min(run.hi);
     clock.intervals().iter().map(move |run| Interval { lo: cut(run), ..*run })
 }
 
-/// Whether a peer shows events of this replica's present incarnation, `live`, that the replica does not remember and
-/// cannot have reclaimed. Then the replica has lost something (`docs/protocol.md#refill`).
+/// Whether a peer's record has events of this replica's current incarnation, `live`, that the replica does not remember and cannot have
+/// reclaimed. If so, the replica has lost data (`docs/protocol.md#refill`).
 pub fn is_amnesia(mine: &Record, shown: &Record, live: Incarnation, frontier: &Frontier) -> bool {
     let top = shown.clock.last_of(live).map_or(0, |run| run.hi);
     mine.remembers_less_than(shown, live) && !frontier.covers(Dot::new(live, top))
@@ -124,8 +124,8 @@ pub enum Arrival<'a> {
 /// still arrive. Then the replica joins the state's tombstones, which carry that clock. A record that this replica
 /// would remove at once is ignored too.
 ///
-/// The clock of late *values* is never joined alone. If a disk has lost the row of such a value without an error, the
-/// value that it had overwritten may be all that is left.
+/// The clock of late *values* is never joined alone. If a disk has silently lost the row of such a value, the value that it overwrote may
+/// be all that is left.
 pub fn admit<'a>(
     local: &Record,
     incoming: &'a Record,
@@ -159,9 +159,9 @@ pub fn admit<'a>(
     }
 }
 
-/// Returns the part of a state that is not late; `late` are the dots of its late siblings. If a disk has lost the row of
-/// a late value without an error, what the value had overwritten may be all that is left. So this part does not
-/// overwrite that, unless a new sibling may have overwritten it too.
+/// Returns the part of a state that is not late; `late` are the dots of its late siblings. If a disk has silently lost the row of a late
+/// value, what that value overwrote may be all that is left. So the returned part does not overwrite it, unless a new sibling may have
+/// overwritten it too.
 fn without_late(local: &Record, incoming: &Record, late: &[Dot], past_ms: u64) -> Record {
     let rest = incoming.without(late);
     let is_late_value = |s: &&Sibling| late.binary_search(&s.dot).is_ok() && !s.is_dead(past_ms);
@@ -250,8 +250,8 @@ pub fn purge(mine: &Record, at_source: &Record, source: &Frontier, own: &Frontie
     }
 }
 
-/// One replica's answer to a read, with the frontier that it had *before it looked*. A later frontier could cover
-/// writes that the record does not show yet.
+/// One replica's reply to a read, with the frontier that it had *before reading the record*. A later frontier could cover writes that the
+/// record does not show yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Reply<'a> {
     pub record: &'a Record,
@@ -259,7 +259,7 @@ pub struct Reply<'a> {
     pub frontier: &'a Frontier,
 }
 
-/// The joined answers to a read; see [`fill`].
+/// The joined replies to a read; see [`fill`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filled {
     pub record: Record,
@@ -269,10 +269,10 @@ pub struct Filled {
     pub conflicts: Vec<Dot>,
 }
 
-/// Joins the answers to a read. Leaves out siblings that another home has reclaimed: the other answer lacks the sibling
-/// although its frontier covers it, and the answer that has the sibling comes with a frontier that is behind.
+/// Joins the replies to a read. It omits siblings that another home has reclaimed: that home's reply lacks the sibling although its
+/// frontier covers it, and the reply that has the sibling comes with a frontier that is behind.
 pub fn fill(replies: &[Reply<'_>], past_ms: u64) -> Filled {
-    // Nearly always all homes show the same.
+    // Nearly always, all homes agree.
     if let [first, others @ ..] = replies
         && others.iter().all(|other| other.record == first.record)
         && !replies.iter().any(|reply| reclaimable(first.record, reply.frontier, past_ms))
@@ -311,8 +311,7 @@ fn what_is_left_of<'a>(reply: &Reply<'a>, replies: &[Reply<'_>], past_ms: u64) -
         0 => Cow::Borrowed(reply.record),
         all if all == reply.record.siblings().len() => {
             let news = |other: &Reply<'_>| {
-                // If a sibling is left out of the other answer too, no tombstone needs to say that it was
-                // overwritten.
+                // If a sibling is omitted from the other reply too, no tombstone needs to record that it was overwritten.
                 let dead = dead_of(other, replies);
                 let left = other.record.siblings().iter().filter(|s| dead.binary_search(&s.dot).is_err());
                 overwrites(reply.record, left)
@@ -325,8 +324,8 @@ fn what_is_left_of<'a>(reply: &Reply<'a>, replies: &[Reply<'_>], past_ms: u64) -
     }
 }
 
-/// Returns the siblings of `reply` that were reclaimed elsewhere: another answer lacks them, its frontier covers them,
-/// and `reply`'s frontier does not reach that one.
+/// Returns the siblings of `reply` that were reclaimed elsewhere: another reply lacks them, its frontier covers them, and `reply`'s
+/// frontier does not reach that one.
 fn dead_of(reply: &Reply<'_>, replies: &[Reply<'_>]) -> Vec<Dot> {
     let is_dead = |dot: Dot| {
         let knows_better = |other: &Reply<'_>| !reply.frontier.reaches(other.frontier);
@@ -337,14 +336,12 @@ fn dead_of(reply: &Reply<'_>, replies: &[Reply<'_>]) -> Vec<Dot> {
     reply.record.siblings().iter().map(|s| s.dot).filter(|&dot| is_dead(dot)).collect()
 }
 
-/// Whether a replica needs a repair, because its answer shows readers something else than the joined answers do: it
-/// lacks a sibling, or has one that was overwritten. If only the clocks or the remembered requests differ, the replica
-/// needs no repair: readers see no difference, and homes may differ in these for long. A tombstone beside a value is a
-/// sibling like others.
+/// Whether a replica needs read repair, because its reply differs for readers from the joined replies: it lacks a sibling, or has one that
+/// was overwritten. If only the clocks or the remembered requests differ, it needs no repair: readers see no difference, and homes may
+/// differ in these for a long time. A tombstone next to a value counts like any other sibling.
 ///
-/// A repair carries the frontier that its receiver answered with, so the receiver does not refuse the repair as late.
-/// This is safe: [`fill`] keeps a sibling that the receiver lacks only if it comes from a replica whose frontier was as
-/// far as the receiver's.
+/// A repair carries the frontier that its receiver replied with, so the receiver does not refuse the repair as late. This is safe: [`fill`]
+/// keeps a sibling that the receiver lacks only if it comes from a replica whose frontier reached the receiver's.
 pub fn is_behind(reply: Reply<'_>, filled: &Record) -> bool {
     let unknown = |here: &Record, dot: Dot| here.sibling(dot).is_none() && !here.clock.covers(dot);
     let overwritten = |dot: Dot| filled.sibling(dot).is_none() && filled.clock.covers(dot);
@@ -352,8 +349,8 @@ pub fn is_behind(reply: Reply<'_>, filled: &Record) -> bool {
         || reply.record.siblings().iter().any(|s| overwritten(s.dot))
 }
 
-/// Whether the answers to a read show everything that `min` covers, or something that replaced it: each event of
-/// `min` lies in an answer's clock or below an answering home's frontier.
+/// Whether the replies to a read include everything that `min` covers, or something that replaced it: each event of `min` lies in a reply's
+/// clock or below a replying home's frontier.
 pub fn session_holds<'a>(min: &Clock, replies: impl IntoIterator<Item = Reply<'a>>) -> bool {
     let mut known = Clock::new();
     for reply in replies {
@@ -363,9 +360,8 @@ pub fn session_holds<'a>(min: &Clock, replies: impl IntoIterator<Item = Reply<'a
     known.contains(min)
 }
 
-/// Returns a record in the form on which all homes that have reached this frontier must agree, whatever each has
-/// removed or cut down. The simulator and tests compare homes by this form. It leaves out remembered requests, in which
-/// homes may differ.
+/// Returns the form of a record on which all homes that have reached this frontier must agree, whatever each has reclaimed or stripped. The
+/// simulator and tests compare homes by this form. It omits remembered requests, in which homes may differ.
 pub fn canonical(record: &Record, frontier: &Frontier, past_ms: u64) -> Record {
     if reclaimable(record, frontier, past_ms) {
         return Record::new();

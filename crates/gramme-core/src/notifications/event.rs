@@ -2,7 +2,7 @@
 
 macro_rules! events {
     ($($class:literal: $($event:ident $name:literal),*;)*) => {
-        /// Something that has happened to a key. Its number travels between nodes, so new events go at the end.
+        /// A keyspace event. Its number is sent between nodes, so new events go at the end.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Event {
             $($($event,)*)*

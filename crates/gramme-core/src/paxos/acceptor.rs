@@ -1,6 +1,6 @@
-//! One member's memory of the decree that is being settled: what it has promised, and what it has accepted.
+//! The Paxos acceptor: what one member has promised and accepted for the decree being settled.
 //!
-//! It answers only for the decree after the last one that it knows to be settled.
+//! It takes part only in the decree after the last one that it knows to be settled.
 
 use super::{
     Accepted, Ballot, Decree, Reply, Request, Says, Settled, read_ballot, read_proposal, read_settled,
@@ -10,7 +10,7 @@ use crate::codec::{BadBytes, Writer, seal, unseal};
 use crate::layout::LayoutHash;
 use alloc::vec::Vec;
 
-/// What one member has promised and accepted, and must not forget; see the module.
+/// What one member has promised and accepted, and must not forget.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acceptor {
     settled: Settled,
@@ -28,7 +28,7 @@ pub struct Answer {
 }
 
 impl Acceptor {
-    /// Returns an acceptor that knows this decree to be settled and has answered nothing.
+    /// Returns an acceptor that knows this decree to be settled, and has promised nothing.
     pub fn new(settled: Settled) -> Acceptor {
         Acceptor { settled, promised: Ballot::default(), accepted: None }
     }
@@ -55,7 +55,7 @@ impl Acceptor {
         Ok(is_news)
     }
 
-    /// Answers a proposer. A repeated request gets the same answer again.
+    /// Handles a proposer's request. A repeated request gets the same reply.
     pub fn hear(&mut self, request: &Request) -> Answer {
         let (decree, parent, ballot) = request.head();
         let before = (self.promised, self.accepted.as_ref().map(|accepted| accepted.ballot));

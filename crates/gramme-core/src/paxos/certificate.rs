@@ -22,12 +22,12 @@ pub struct Certificate {
     pub accepted_by: Vec<NodeId>,
 }
 
-/// Why a certificate proves nothing.
+/// Why a certificate is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadCertificate {
     /// The certificate does not follow this layout.
     NotAfter(Settled),
-    /// The certificate names a node that is no member.
+    /// The certificate lists a node that is not a member.
     Stranger(NodeId),
     /// The certificate names a member twice, or members out of order.
     NotAscending,

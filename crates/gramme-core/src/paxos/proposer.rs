@@ -1,9 +1,8 @@
-//! One attempt to have a layout chosen. The caller passes in the members' answers, and the proposer says what to do
+//! The Paxos proposer: one attempt to have a layout chosen. The caller passes in the members' replies, and the proposer returns what to do
 //! next.
 //!
-//! A proposer does not know the time. Its caller decides when to ask again, how long to wait when another proposer is
-//! ahead, and when to give up. Two rivals can outbid each other again and again. Long and random waits end that
-//! soonest.
+//! A proposer has no clock. Its caller decides when to resend, how long to back off when another proposer is ahead, and when to give up.
+//! Two proposers can outbid each other indefinitely; long, random backoffs end that soonest.
 
 use super::{Accepted, Ballot, Certificate, Decree, Proposal, ROUND_MAX, Reply, Request, Says, Settled};
 use crate::id::NodeId;
@@ -11,12 +10,12 @@ use crate::layout::LayoutHash;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// Returns how many of so many members are a majority.
+/// Returns the size of a majority.
 pub const fn majority(members: usize) -> usize {
     members / 2 + 1
 }
 
-/// One node's attempt to have a layout chosen; see the module.
+/// One node's attempt to have a layout chosen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Proposer {
     parent: Settled,
@@ -25,7 +24,7 @@ pub struct Proposer {
     own: Proposal,
     ballot: Ballot,
     phase: Phase,
-    /// The members that have answered in any round.
+    /// The members that have replied in any round.
     heard: BTreeSet<NodeId>,
     /// The members that have refused this round because they had promised a higher ballot.
     outbid_by: BTreeSet<NodeId>,
@@ -41,16 +40,16 @@ enum Phase {
     Accepting { proposal: Proposal, accepted: BTreeSet<NodeId> },
 }
 
-/// What the caller does after an answer.
+/// What the caller must do after a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Wait for further answers.
+    /// Wait for further replies.
     Wait,
     /// Send the requests that [`Proposer::requests`] returns.
     Ask,
     /// Wait for a random time, then call [`Proposer::retry`]: another proposer has a higher ballot than this round.
     StandBack,
-    /// This member has not learned the parent. Send it the layouts that follow the given one, then ask it again.
+    /// This member has not learned the parent. Send it the layouts that follow the given one, then resend the request.
     Teach(NodeId, Settled),
     /// Stop: the attempt has ended.
     End(Outcome),
@@ -72,9 +71,9 @@ pub enum Outcome {
     OtherParent(NodeId, Settled),
     /// The caller gave up before a proposal was chosen.
     NoQuorum {
-        /// How many members have answered at all.
+        /// How many members have replied at all.
         answered: usize,
-        /// How many members must answer.
+        /// How many members must reply.
         needed: usize,
         /// Whether this proposer's own proposal may still be chosen later. If some member was asked to accept it, the
         /// next proposer may find it there and finish it.
@@ -122,7 +121,7 @@ impl Proposer {
         self.parent.hash
     }
 
-    /// Returns the present request, and the members that have not answered it.
+    /// Returns the current request, and the members that have not replied to it.
     pub fn requests(&self) -> (Vec<NodeId>, Request) {
         let (decree, parent, ballot) = (self.decree, self.parent.hash, self.ballot);
         let (answered, request) = match &self.phase {
@@ -135,8 +134,7 @@ impl Proposer {
         (self.members.iter().filter(silent).copied().collect(), request)
     }
 
-    /// Takes a member's answer, and returns what to do next. Answers that are late, doubled or from strangers change
-    /// nothing.
+    /// Handles a member's reply, and returns what to do next. Late or duplicate replies, and those from non-members, change nothing.
     pub fn hear(&mut self, from: NodeId, reply: Reply) -> Step {
         if reply.decree != self.decree || self.members.binary_search(&from).is_err() {
             return Step::Wait;
@@ -216,7 +214,7 @@ impl Proposer {
         true
     }
 
-    /// Returns the outcome of an attempt for which the caller will not wait longer.
+    /// Returns the outcome of an attempt that the caller abandons.
     pub fn give_up(&self) -> Outcome {
         Outcome::NoQuorum {
             answered: self.heard.len(),
