@@ -1,25 +1,25 @@
-//! The freed blocks that a thread keeps, one list for each class of sizes. A block that another thread has allocated may be
-//! kept too: mimalloc frees a block on any thread.
+//! A per-thread cache of freed blocks, with one free list for each size class. It may also hold blocks that another thread allocated,
+//! because mimalloc can free a block on any thread.
 
 use crate::{free, usage};
 use std::cell::Cell;
 use std::ptr::null_mut;
 
-/// The sizes of one class: up to 16 bytes, then up to 32, and so on to 1 KiB.
+/// The width of a size class: up to 16 bytes, then up to 32, and so on to 1 KiB.
 const STEP: usize = 16;
 const CLASSES: usize = 64;
-/// The most bytes that a thread keeps of one class, so 2 MiB of all of them.
+/// The maximum number of bytes that a thread caches per class, which makes 2 MiB in total.
 const KEPT_BYTES_MAX: usize = 32 << 10;
 
-/// The kept blocks of one class. Each begins with the address of the next.
+/// The cached blocks of one class. Each begins with the address of the next.
 #[derive(Clone, Copy)]
 struct List {
     first: *mut u8,
     bytes: usize,
 }
 
-/// The list of a thread that keeps no blocks, because it has freed none yet or because it ends. It counts as full, so
-/// [`keep`] need not ask about the thread.
+/// The list of a thread that caches no blocks, because it has freed none yet or is exiting. It counts as full, so [`keep`] needs no
+/// separate check of the thread's state.
 const CLOSED: List = List { first: null_mut(), bytes: KEPT_BYTES_MAX };
 
 thread_local! {
@@ -30,14 +30,14 @@ thread_local! {
     static END: End = const { End };
 }
 
-/// Frees what the thread has kept when the thread ends.
+/// Frees the cached blocks when the thread exits.
 struct End;
 
 impl Drop for End {
     fn drop(&mut self) {
         for class in 0..CLASSES {
             while let Some(block) = take(class) {
-                // SAFETY: nobody uses a kept block.
+                // SAFETY: a cached block is not in use.
                 unsafe { free(block, size_of(class)) }
             }
         }
@@ -46,7 +46,7 @@ impl Drop for End {
     }
 }
 
-/// The class of a layout; `None` if blocks of its size or alignment are not kept.
+/// The size class of a layout, or `None` if blocks of its size or alignment are not cached.
 #[inline]
 pub(crate) fn class_of(size: usize, align: usize) -> Option<usize> {
     let class = size.wrapping_sub(1) / STEP;
@@ -58,7 +58,7 @@ pub(crate) fn size_of(class: usize) -> usize {
     (class + 1) * STEP
 }
 
-/// Takes the block that was kept last.
+/// Takes the most recently cached block.
 #[inline]
 pub(crate) fn take(class: usize) -> Option<*mut u8> {
     LISTS.with(|lists| {
@@ -73,11 +73,11 @@ pub(crate) fn take(class: usize) -> Option<*mut u8> {
     })
 }
 
-/// Keeps a freed block of a class, or gives it back to mimalloc if the thread has enough of them.
+/// Caches a freed block, or returns it to mimalloc if the list of its class is full.
 ///
 /// # Safety
 ///
-/// The block has the size of the class, comes from mimalloc, and nobody uses it any more.
+/// The block has the size of the class, comes from mimalloc, and is no longer in use.
 #[inline]
 pub(crate) unsafe fn keep(class: usize, block: *mut u8) {
     LISTS.with(|lists| {
@@ -92,7 +92,7 @@ pub(crate) unsafe fn keep(class: usize, block: *mut u8) {
     });
 }
 
-/// Keeps the block if it is the first that the thread frees, and else gives it back to mimalloc.
+/// Caches the block if it is the first that the thread frees; otherwise returns it to mimalloc.
 ///
 /// # Safety
 ///
@@ -109,9 +109,9 @@ unsafe fn keep_or_free(class: usize, block: *mut u8) {
     }
 }
 
-/// Opens the lists of this thread; `false` if the thread ends already.
+/// Opens the lists of this thread. Returns `false` if the thread is already exiting.
 fn opens_lists() -> bool {
-    // To note what happens at the thread's end, the standard library may allocate and free. The lists are closed until then.
+    // The standard library may allocate and free while it registers the destructor. The lists stay closed until then.
     let is_noted = END.try_with(|_| ()).is_ok();
     if is_noted {
         LISTS.with(|lists| lists.iter().for_each(|list| list.set(List { bytes: 0, ..CLOSED })));

@@ -1,17 +1,16 @@
-//! Makes mimalloc the allocator of every program that links this crate, and keeps freed blocks at hand.
+//! Makes mimalloc the allocator of every program that links this crate, and caches freed blocks.
 //!
-//! mimalloc hands out a freed block again only after all others of its page, so by then the block has left the processor's
-//! cache. A request allocates and frees many small blocks. So each thread keeps some that it has freed, for each size, and
-//! hands out the last one first (`kept`).
+//! mimalloc reuses a freed block only after all others in its page, and by then the block has left the CPU cache. A request allocates and
+//! frees many small blocks, so each thread caches some freed blocks of each size, and reuses the most recent one first.
 //!
-//! The crate `mimalloc` makes mimalloc the allocator without unsafe code of ours, but asks for an aligned block each time.
-//! For most sizes mimalloc 3 then takes a larger block than the size needs, and more time. A plain block has the alignment
-//! that nearly all types need, so this crate asks for an aligned one only for the others.
+//! The `mimalloc` crate would need no unsafe code of ours, but it requests an aligned block every time. For most sizes, mimalloc 3 then
+//! uses a larger block than necessary, and takes longer. An ordinary block is aligned enough for nearly all types, so this crate requests
+//! an aligned one only for the others.
 //!
-//! It also counts the bytes in use ([`allocated_bytes`]), by which a node keeps to its memory limit.
+//! It also counts the bytes in use ([`allocated_bytes`]), with which a node enforces its memory limit.
 //!
-//! Unsafe code: [`GlobalAlloc`] is an unsafe trait, the functions of mimalloc are foreign ones, and a kept block holds the
-//! address of the next one.
+//! Unsafe code is needed because [`GlobalAlloc`] is an unsafe trait, mimalloc's functions are foreign, and a cached block holds the address
+//! of the next one.
 #![allow(unsafe_code, reason = "see the crate's documentation")]
 
 mod kept;
@@ -29,15 +28,15 @@ static ALLOCATOR: Mimalloc = Mimalloc;
 
 struct Mimalloc;
 
-/// Whether every block of this size is aligned as the layout asks: blocks begin at multiples of 8, and those of 16 bytes
-/// and more at multiples of 16.
+/// Whether every block of this size already has this alignment: blocks begin at multiples of 8, and those of 16 bytes or more at multiples
+/// of 16.
 const fn is_plain(size: usize, align: usize) -> bool {
     align <= 8 || (align == 16 && size >= 16)
 }
 
-// SAFETY: mimalloc returns null or a block of at least `size` bytes that belongs to the caller until it is freed, and it
-// never unwinds. The block is aligned by `is_plain` or because mimalloc was asked to align it. All blocks of a class have the
-// size of that class, so each serves every layout of it.
+// SAFETY: mimalloc returns null or a block of at least `size` bytes that belongs to the caller until it is freed, and it never unwinds. The
+// block is aligned because of `is_naturally_aligned`, or because mimalloc was asked to align it. All blocks of a class have the size of
+// that class, so each fits every layout in it.
 unsafe impl GlobalAlloc for Mimalloc {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -103,11 +102,11 @@ unsafe impl GlobalAlloc for Mimalloc {
     }
 }
 
-/// Gives a block that was allocated with this size back to mimalloc.
+/// Returns a block that was allocated with this size to mimalloc.
 ///
 /// # Safety
 ///
-/// The block comes from mimalloc, and nobody uses it any more.
+/// The block comes from mimalloc, and is no longer in use.
 #[inline]
 unsafe fn free(block: *mut u8, size: usize) {
     usage::freed(size);

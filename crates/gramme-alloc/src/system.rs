@@ -1,4 +1,4 @@
-//! What a long-running process asks of the allocators, so that it takes little more from the system than it uses.
+//! Tunes mimalloc and glibc's allocator, so that a long-running process takes little more memory from the system than it uses.
 
 /// `mi_option_arena_reserve` in `mimalloc.h`.
 #[cfg(any(test, target_os = "linux"))]
@@ -24,8 +24,8 @@ pub fn release_free_pages() {
 #[unsafe(link_section = ".init_array")]
 static BEFORE_MAIN: extern "C" fn() = disable_arenas_under_small_ulimit;
 
-/// Makes mimalloc map each page when it needs it, instead of reserving arenas of 128 MiB or more. That is slower, but arenas
-/// count against `ulimit` whole, and their free parts serve only some sizes.
+/// Makes mimalloc map each page on demand, instead of reserving arenas of 128 MiB or more. That is slower, but arenas count against
+/// `ulimit` in full, and their free parts serve only some sizes.
 #[cfg(target_os = "linux")]
 extern "C" fn disable_arenas_under_small_ulimit() {
     use rustix::process::{Resource, getrlimit};

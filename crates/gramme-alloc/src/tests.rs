@@ -50,7 +50,7 @@ fn the_block_that_was_freed_last_is_handed_out_first() {
     }
 }
 
-/// Without this, each thread that ends would take its blocks with it.
+/// Otherwise, each thread that exits would leak its cached blocks.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_thread_that_ends_frees_what_it_kept() {

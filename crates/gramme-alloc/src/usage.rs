@@ -1,7 +1,7 @@
-//! Counts the bytes that the program has taken from mimalloc and not given back.
+//! Counts the bytes that the program has allocated from mimalloc and not freed.
 //!
-//! The resident set cannot replace this count: it hardly falls when small blocks are freed, although they can be used again.
-//! Each thread adds up its own changes and publishes them in steps, so threads rarely write to the shared counter.
+//! The resident set size cannot replace this count: it hardly falls when small blocks are freed, although they can be reused. Each thread
+//! adds up its own changes and publishes them in steps, so threads rarely write to the shared counter.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
@@ -39,7 +39,7 @@ pub(crate) fn freed(size: usize) {
     add(-(block_bytes(size) as isize));
 }
 
-/// Sets whether this thread may hold back changes. It must not unless it will call this function again when it ends.
+/// Sets whether this thread batches its changes. A thread that turns batching on must turn it off before it exits.
 pub(crate) fn set_batching(is_on: bool) {
     STEP.set(if is_on { STEP_BYTES } else { 0 });
     add(0);

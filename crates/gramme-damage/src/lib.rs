@@ -1,10 +1,9 @@
-//! Damages valid input, the same way in every run, and gives it to the code that reads it. A reader may refuse damaged
-//! input or take it, but it must not panic, overflow, or take much more memory than the input has bytes.
+//! A deterministic fuzzer: it corrupts valid input, and passes it to a parser. The parser may accept or refuse the input, but must not
+//! panic, overflow, or allocate much more memory than the size of the input.
 //!
-//! A test tries [`INPUTS`] inputs of each kind, or as many as the environment variable `GRAMME_DAMAGED_INPUTS` says.
-//! They have numbers, and an input follows from its number alone. If one makes the test fail, the test prints its number
-//! and its bytes; with `GRAMME_DAMAGED_FIRST` set to this number, the test begins there. Another first number also
-//! tries other inputs.
+//! A test tries [`INPUTS`] inputs of each kind, or as many as the environment variable `GRAMME_DAMAGED_INPUTS` says. Inputs are numbered,
+//! and each is determined by its number alone. If one makes the test fail, the test prints its number and its bytes. Set
+//! `GRAMME_DAMAGED_FIRST` to that number to start there, or to any other number to try different inputs.
 
 #![forbid(unsafe_code)]
 
@@ -12,21 +11,21 @@ mod random;
 
 use random::Random;
 
-/// Inputs of one kind, and what their reader needs.
+/// Inputs of one kind, and what is needed to fuzz their parser.
 #[derive(Clone, Copy, Debug)]
 pub struct Samples<'a> {
-    /// Valid inputs: the damaged ones are made of them.
+    /// Valid inputs, from which the damaged ones are derived.
     pub valid: &'a [Vec<u8>],
-    /// Pieces that mean something to the reader, such as separators and greatest numbers.
+    /// Tokens that mean something to the parser, such as separators and maximum values.
     pub words: &'a [&'a [u8]],
-    /// Makes the checksums of an input true, so that its reader sees the damage behind them.
+    /// Recomputes the checksums of an input, so that the damage gets past them.
     pub reseal: fn(&mut [u8]),
-    /// Does a piece of work and returns how many bytes it has allocated; 0 if nobody counts them.
+    /// Runs a closure and returns how many bytes it allocated, or 0 if allocations are not counted.
     pub allocated: fn(&mut dyn FnMut()) -> u64,
 }
 
 impl<'a> Samples<'a> {
-    /// Returns samples without words and checksums, whose reader may allocate what it wants.
+    /// Returns samples with no tokens, no checksums and no limit on allocations.
     pub fn of(valid: &'a [Vec<u8>]) -> Samples<'a> {
         let allocated = |work: &mut dyn FnMut()| {
             work();
@@ -35,8 +34,8 @@ impl<'a> Samples<'a> {
         Samples { valid, words: &[], reseal: |_| {}, allocated }
     }
 
-    /// Gives the valid inputs to `read`, which must take them, and then damaged ones. `read` returns whether it has
-    /// taken an input, and panics if it finds a fault.
+    /// Passes the valid inputs to `read`, which must accept them, and then damaged ones. `read` returns whether it accepted an input, and
+    /// panics if it finds a bug.
     pub fn damage(&self, mut read: impl FnMut(&[u8]) -> bool) {
         for input in self.valid {
             assert!(self.try_one(input, &mut read), "a valid input is refused: {}", shown(input));
@@ -133,13 +132,13 @@ fn number(variable: &str, usual: u64) -> u64 {
     }
 }
 
-/// The damaged inputs of one kind that a test tries.
+/// How many damaged inputs of one kind a test tries.
 pub const INPUTS: u64 = 400;
 const INPUT_BYTES_MAX: usize = 64 << 10;
-/// Bytes that a reader may allocate for any input, and those that it may allocate for each byte of an input.
+/// How many bytes a parser may allocate for any input, and in addition for each byte of the input.
 const ALLOCATED_ALWAYS: u64 = 256 << 10;
 const ALLOCATED_PER_BYTE: u64 = 512;
-/// Numbers at which formats end: as varints, and in four and eight bytes.
+/// Boundary values: as varints, and in four and eight bytes.
 const NUMBERS: [&[u8]; 10] = [
     &[0],
     &[0xff],

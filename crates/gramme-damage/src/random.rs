@@ -1,4 +1,4 @@
-//! Random numbers that follow from a seed (SplitMix64).
+//! Deterministic random numbers from a seed (SplitMix64).
 
 pub(crate) struct Random(u64);
 

@@ -62,7 +62,7 @@ impl Table {
         Ok(())
     }
 
-    /// Returns a source with all its faults applied; or the reasons why that is impossible, one sentence each.
+    /// Returns a source with all its faults applied, or one sentence for each fault that cannot be applied.
     pub fn plant(&self, path: &str, source: &str) -> Result<String, Vec<String>> {
         let changes = self.changes.iter().filter(|change| change.path == path);
         let (mut places, mut wrong) = (Vec::new(), Vec::new());

@@ -1,5 +1,4 @@
-//! Tests that each fault finds its lines in the present sources, and that a person who edits such a line is told what
-//! to do.
+//! Tests that each fault still matches its lines in the sources, and that editing such a line gives an error that says what to do.
 #![cfg(not(planted))] // the copy has these lines changed already
 
 use gramme_planted::copy::{planted, repository};

@@ -1,4 +1,4 @@
-//! The world itself, tried with a toy in place of a node: what is lost, what waits, what survives.
+//! Tests of the simulated world itself, with a toy in place of a node: what is lost, what waits, and what survives.
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
@@ -43,7 +43,7 @@ fn world(seed: u64, hosts: usize, shards: usize) -> Rc<World> {
 
 const PONG: Body = Body::Reply(PeerReply::Merge);
 
-/// A toy node: answers pings, and notes what it is told and when.
+/// The events that a toy node has received, each with its time and shard. The toy also replies to pings.
 type Heard = Rc<RefCell<Vec<(u64, usize, Event)>>>;
 
 fn start(world: &Rc<World>, host: usize) -> (Vec<Env>, Heard) {

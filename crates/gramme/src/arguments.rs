@@ -1,4 +1,4 @@
-//! The commands of the command line.
+//! The subcommands of `gramme`, and their dispatch.
 
 use crate::data::{bucket, del, export, get, import, ls, put};
 use crate::node::{config, convert, server};
@@ -26,7 +26,7 @@ enum Command {
     Dev(dev::Dev),
     /// Start one node
     Server(server::Server),
-    /// Make a cluster; change who is a member and what each keeps
+    /// Create a cluster; change its members and what each stores
     Cluster(cluster::Cluster),
     /// Rewrite the store of a stopped node for another engine
     Convert(convert::Convert),
@@ -51,15 +51,15 @@ enum Command {
     Backup(backup::Backup),
     /// Restore a backup
     Restore(backup::Restore),
-    /// Show on one screen how the cluster is
+    /// Show the state of the cluster on one screen
     Status(status::Status),
     /// Watch the cluster at work: rates, latencies and background work, updated every second
     Top(top::Top),
-    /// Find what is wrong with a cluster or its machines, or soon will be, and what to do about it
+    /// Find current and imminent problems of a cluster or its machines, and what to do about them
     Doctor(doctor::Doctor),
-    /// Show which data nodes receive and hand over because the ring changes
+    /// Show which data nodes receive and hand over during a ring change
     Transfers(transfers::Transfers),
-    /// Show how the copies of each partition compare; compare or reread them now
+    /// Show how the replicas of each partition compare; compare or reread them now
     Repair(repair::Repair),
     /// Show which nodes are the homes of a key, and what each of them holds
     Ring(ring::Ring),
@@ -67,9 +67,9 @@ enum Command {
     Bucket(bucket::Bucket),
     /// Show, add, change and remove users
     User(user::User),
-    /// Break a cluster of real processes, round after round, and judge what its clients were told
+    /// Inject faults into a cluster of real processes, and check the responses that its clients got
     Chaos(chaos::Chaos),
-    /// Measure how fast a cluster, or any Redis server, answers
+    /// Measure the throughput and latency of a cluster, or of any Redis server
     Bench(bench::Bench),
     /// Print completions for a shell
     Completions(completions::Completions),

@@ -1,9 +1,9 @@
-//! `gramme backup`: copies the records of a running cluster to a directory. `gramme restore` gives them back.
+//! `gramme backup` copies the records of a running cluster to a directory, and `gramme restore` restores them.
 //!
-//! Each backup is a directory with a manifest, and one file for each partition that has records. If nothing was written
-//! in a partition since the last backup, the command does not read the partition again: it checks the earlier file, and
-//! makes a hard link to it. Records are complete, with siblings, clocks and tombstones. So a restore merges them, and never
-//! replaces newer data. A backup also has the settings of buckets, and the users with the hashes of their tokens.
+//! Each backup is a directory with a manifest, and one file for each partition that has records. If a partition has had no writes since the
+//! last backup, it is not read again: the command checks the earlier file, and hard-links it. Records are complete, with siblings, clocks
+//! and tombstones, so a restore merges them and never replaces newer data. A backup also has the bucket settings, and the users with the
+//! hashes of their tokens.
 //!
 //! Invariant: a backup without the suffix `.partial` is complete, and needs no file of another backup.
 
@@ -34,7 +34,7 @@ pub(crate) struct Backup {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Copy the cluster's records into a directory while it serves
+    /// Copy the records of a running cluster into a directory
     #[command(
         after_help = "Example:\n  gramme backup create /backups/shop\n\nThe second backup into a directory reads only partitions in which something was written, or\nwhose earlier file is missing or damaged. It shares the other files by hard links, so you can\ndelete any backup without harming the others. The directory must be local or mounted."
     )]
@@ -42,7 +42,7 @@ enum Action {
     /// Show the backups in a directory, and which of them lack files
     #[command(after_help = "Example:\n  gramme backup list /backups/shop")]
     List(list::List),
-    /// Read a backup to its end, and name damaged parts
+    /// Read a whole backup, and report damaged parts
     #[command(after_help = "Example:\n  gramme backup verify /backups/shop --backup 20261122T080000Z")]
     Verify(verify::Verify),
 }
@@ -79,9 +79,9 @@ impl Which {
     }
 }
 
-/// Returns the status of the cluster, for a user who may copy and restore records. Others hear which right they lack.
+/// Returns the cluster's status if the user may back up and restore records. Otherwise the error names the missing permission.
 async fn status(client: &Client) -> Result<Json, Failure> {
-    // Only administrators may see the users, too.
+    // Listing the users needs the same permission: admin.
     match client.users().await {
         Err(error) if error.status() == Some(FORBIDDEN) => Err(error.into()),
         _ => Ok(client.status().await?),
@@ -96,5 +96,5 @@ fn nothing_in(dir: &Path) -> Failure {
     ))
 }
 
-/// The status of an answer to a user who lacks a right.
+/// The HTTP status for a user who lacks a permission.
 const FORBIDDEN: u16 = 403;

@@ -1,4 +1,4 @@
-//! `gramme backup create`: copies every partition from a quorum of its homes, while they serve requests.
+//! `gramme backup create`: copies every partition from a quorum of its homes, while they keep serving requests.
 
 use super::manifest::{FORMAT, Manifest, Part, Shelf, UsersFile, write_durably};
 use super::{users, verify};
@@ -54,7 +54,7 @@ impl Create {
         let cluster = status["cluster"].as_str().unwrap_or_default().to_string();
         let partitions = status["layout"]["partitions"].as_u64().and_then(|count| u16::try_from(count).ok());
         let (Ok(id), Some(partitions)) = (cluster.parse::<ClusterId>(), partitions) else {
-            return Err(Failure::failed("the node does not say which cluster it is of"));
+            return Err(Failure::failed("the node does not say which cluster it belongs to"));
         };
         let before = if self.full { None } else { shelf.newest().ok().flatten().map(Arc::new) };
         let before = before.filter(|before| before.cluster == cluster && before.partitions == partitions);
@@ -78,7 +78,7 @@ impl Create {
             let manifest = Manifest { format: FORMAT, name, cluster, partitions, buckets, users, parts };
             source.shelf.complete(&source.partial, &manifest).map(|()| manifest)
         };
-        // A partial copy must not look like a backup. The caller gets the error of the copy, not one of the removal.
+        // A partial copy must not look like a backup. The caller gets the copy's error, not the removal's.
         let manifest = completed.await.inspect_err(|_| drop(std::fs::remove_dir_all(&source.partial)))?;
         self.tell(&manifest, time.as_secs_f64())
     }
@@ -205,7 +205,7 @@ fn file_name(partition: u16) -> String {
     format!("p{partition:04}.rows")
 }
 
-/// Reads a page of a partition. If the homes cannot answer for the moment, it tries again.
+/// Reads a page of a partition, and retries if its homes are temporarily unavailable.
 async fn read(source: &Source, partition: u16, after: Option<&str>) -> Result<Records, Failure> {
     let mut attempts = 0;
     loop {

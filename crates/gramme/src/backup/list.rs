@@ -1,5 +1,5 @@
-//! `gramme backup list`: shows the backups in a directory, and which of them lack files. It looks only at the sizes of
-//! files; `gramme backup verify` reads them.
+//! `gramme backup list`: shows the backups in a directory, and which of them lack files. It checks only file sizes; `gramme backup verify`
+//! reads the contents.
 
 use super::manifest::{Manifest, Shelf};
 use super::nothing_in;

@@ -17,8 +17,7 @@ pub(super) struct Manifest {
     pub(super) partitions: u16,
     /// The settings of all buckets that have their own.
     pub(super) buckets: Vec<Json>,
-    /// The file with the users; none if the program or the node that made the backup was of a release before these
-    /// files.
+    /// The file with the users, or `None` if the program or node that made the backup predates such files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) users: Option<UsersFile>,
     /// The parts, in the order of the partitions; partitions without records have one too.
@@ -45,7 +44,7 @@ pub(super) struct Part {
     pub(super) bytes: u64,
     /// The xxh3-64 hash of the file, in hexadecimal.
     pub(super) checksum: String,
-    /// A hash of what the homes had seen before the first page was read; none if they did not agree.
+    /// A hash of what the homes had seen before the first page was read, or `None` if they disagreed.
     pub(super) seen: Option<String>,
     /// Whether the file is a link to that of an earlier backup, or a copy of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -74,7 +73,7 @@ impl Manifest {
         let is_elsewhere =
             |file: &&String| !Path::new(file).components().all(|part| matches!(part, Component::Normal(_)));
         if let Some(file) = files.find(is_elsewhere) {
-            return Err(format!("is damaged: it names {file:?}, which is no file of a backup"));
+            return Err(format!("is damaged: it names {file:?}, which is not a file of a backup"));
         }
         Ok(manifest)
     }
@@ -87,7 +86,7 @@ impl Manifest {
         self.parts.iter().fold(0, |all, part| all.saturating_add(part.bytes))
     }
 
-    /// Returns how many parts have the file of an earlier backup. Earlier releases named that file in place of a link.
+    /// Returns how many parts reuse the file of an earlier backup. Earlier releases referred to that file instead of linking it.
     pub(super) fn reused(&self) -> usize {
         let own = format!("{}/", self.name);
         self.parts
@@ -111,12 +110,12 @@ impl Shelf {
     pub(super) fn open(dir: &Path) -> Result<Shelf, Failure> {
         match std::fs::metadata(dir) {
             Ok(found) if found.is_dir() => Ok(Shelf { dir: dir.to_path_buf() }),
-            Ok(_) => Err(Failure::usage(format!("{} is no directory", dir.display()))),
+            Ok(_) => Err(Failure::usage(format!("{} is not a directory", dir.display()))),
             Err(e) => Err(Failure::io("cannot look into", dir, &e)),
         }
     }
 
-    /// Opens a directory, and makes it if it does not exist.
+    /// Opens a directory, and creates it if it does not exist.
     pub(super) fn make(dir: &Path) -> Result<Shelf, Failure> {
         std::fs::create_dir_all(dir).map_err(|e| Failure::io("cannot make", dir, &e))?;
         Shelf::open(dir)
@@ -164,8 +163,8 @@ impl Shelf {
         Manifest::read(&bytes).map_err(|wrong| Failure::failed(format!("{} {wrong}", path.display())))
     }
 
-    /// Begins a backup at this time. Returns its name, and the directory to write it to until it is complete. If two
-    /// backups begin in one second, the second gets a number.
+    /// Begins a backup at this time. Returns its name, and the directory to write to until it is complete. If two backups begin within one
+    /// second, the later one gets a numeric suffix.
     pub(super) fn begin(&self, time: &str) -> Result<(String, PathBuf), Failure> {
         let names = self.names()?;
         for number in 1.. {
