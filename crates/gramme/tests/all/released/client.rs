@@ -1,4 +1,4 @@
-//! A Rust program that was written against the client of release 83b03a0. That it compiles is half of the promise.
+//! A Rust program that was written against the client of release 83b03a0. Half of the test is that it still compiles.
 
 use crate::local::{Local, PATIENCE};
 use gramme_client::{
@@ -73,7 +73,7 @@ async fn shop(node: String) -> Result<(), Error> {
     operate(&db, &node).await
 }
 
-/// What a program for operators calls.
+/// The calls that an operations tool makes.
 async fn operate(db: &Client, node: &str) -> Result<(), Error> {
     let status = db.status().await?;
     assert_eq!(db.status_of(node).await?["cluster"], status["cluster"]);

@@ -1,13 +1,13 @@
-//! HTTP as a program of any age speaks it, bytes on a socket; and how the tables of promises are read.
+//! A minimal HTTP client on a raw socket, which does not depend on any release, and the parser of the compatibility tables.
 
 use crate::local::{FROZEN_TIMES_MAX, PATIENCE};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// What a node answered.
+/// An HTTP response.
 pub(crate) struct Answer {
     pub(crate) status: u16,
-    /// The lines of its head, names in lower case.
+    /// The headers, with names in lower case.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
 }
@@ -22,18 +22,18 @@ impl Answer {
     }
 }
 
-/// The lines of a table of promises: what a program asks `=>` what it is answered.
+/// Splits a compatibility table into its `request => expected` lines.
 pub(crate) fn promises(table: &'static str) -> impl Iterator<Item = (&'static str, &'static str)> {
     table.lines().filter(|line| !line.is_empty()).map(|line| line.split_once(" => ").unwrap())
 }
 
-/// Whether a text holds this part, blanks and line ends aside: JSON may be laid out in any way.
+/// Returns whether `text` contains `part`, ignoring whitespace, since JSON may be formatted in any way.
 pub(crate) fn holds(text: &str, part: &str) -> bool {
     let dense = |text: &str| text.split_whitespace().collect::<String>();
     dense(text).contains(&dense(part))
 }
 
-/// Asks again while the node did nothing because it has just started, or because a busy machine had frozen it.
+/// Sends a request. Retries while the node refuses it because it has just started, or was frozen on a busy machine.
 pub(crate) fn ask(address: &str, line: &str, headers: &[&str], body: &[u8]) -> Answer {
     let patience = format!("gramme-consistency: {PATIENCE}");
     let mut headers = headers.to_vec();
@@ -79,7 +79,7 @@ fn read(answer: &[u8]) -> Answer {
     Answer { status, headers, body }
 }
 
-/// A body that came in chunks, each behind its length.
+/// Decodes a body with chunked transfer encoding.
 fn joined(mut chunks: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     loop {

@@ -64,7 +64,7 @@ fn a_bucket_that_cannot_hold_collections_gets_nothing_of_the_file() {
     assert!(told(&refused).contains("gramme bucket set copy mode=lww"), "{}", told(&refused));
     assert_eq!(cluster.ok(0, &["ls", "copy"], b""), "");
 
-    // Plain rows, too, leave a bucket that Redis clients can select.
+    // Importing ordinary rows also leaves a bucket that Redis clients can select.
     cluster.ok(0, &["import", "-", "--format", "csv", "--key", "id", "--bucket", "redis-db-5"], b"id\n7\n");
     assert_eq!(Redis::connect(&cluster, 0, 5).text("GET 7"), r#"{\"id\":\"7\"}"#);
 

@@ -1,4 +1,4 @@
-//! Release 5ab0ddf3 exported collections as JSON text without a type, and its nodes list them so.
+//! Release 5ab0ddf3 exported collections as JSON text without a type, and its nodes list them the same way.
 
 use super::redis::Redis;
 use super::{GOLDEN, IMPORT, import};
@@ -6,7 +6,7 @@ use crate::local::{Local, gramme, told};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-/// What 5ab0ddf3 has exported of five strings, the hash `cart` and the sorted set `board`.
+/// An export by 5ab0ddf3 of five strings, the hash `cart` and the sorted set `board`.
 const FILE: &str = include_str!("../../../golden/entries-5ab0ddf3.jsonl");
 
 #[test]
@@ -56,7 +56,7 @@ fn its_nodes_export_and_import_strings_and_collections_fail_by_name() {
     assert!(printed.contains("(cart): its node runs an earlier release"), "{printed}");
 }
 
-/// Starts a server that answers as a node of 5ab0ddf3 with the keys of [`FILE`] does, and returns its URL.
+/// Starts a mock of a 5ab0ddf3 node that has the keys of [`FILE`], and returns its URL.
 fn start_earlier_node() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

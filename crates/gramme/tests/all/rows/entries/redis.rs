@@ -14,12 +14,12 @@ impl Redis {
         redis
     }
 
-    /// Sends a command whose arguments have no blanks.
+    /// Sends a command whose arguments contain no spaces.
     pub(super) fn text(&mut self, command: &str) -> String {
         self.call(&command.split(' ').map(Vec::from).collect::<Vec<_>>())
     }
 
-    /// Returns the reply, with bytes that are not printable as escapes. An error fails the test.
+    /// Returns the reply, with unprintable bytes escaped. An error fails the test.
     pub(super) fn call(&mut self, arguments: &[Vec<u8>]) -> String {
         let mut request = format!("*{}\r\n", arguments.len()).into_bytes();
         for argument in arguments {

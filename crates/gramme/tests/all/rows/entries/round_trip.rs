@@ -1,5 +1,4 @@
-//! The property: whatever Redis clients have stored, they read the same after an export and an import, and after a
-//! backup and a restore.
+//! Property test: whatever Redis clients have stored reads back unchanged after an export and import, and after a backup and restore.
 
 use super::redis::Redis;
 use crate::local::Local;
@@ -12,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of a command, and its arguments after the key.
 type Command = (&'static str, Vec<Vec<u8>>);
-/// The commands that make each key.
+/// The commands that create each key.
 type Keys = BTreeMap<Vec<u8>, Vec<Command>>;
 
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
@@ -117,7 +116,7 @@ fn read_all(cluster: &Local, node: u16, database: u8, keys: &Keys) -> Vec<[Strin
     keys.keys().map(read).collect()
 }
 
-/// Returns the exported values of each key without what differs between writes. They include the last ids of streams.
+/// Returns each key's exported values, without the fields that differ between writes. They include the last ids of streams.
 fn exported(cluster: &Local, bucket: &str) -> BTreeSet<String> {
     let file = cluster.ok(0, &["export", bucket, "--format", "entries"], b"");
     let values = |line: &str| {
@@ -133,7 +132,7 @@ fn exported(cluster: &Local, bucket: &str) -> BTreeSet<String> {
     file.lines().map(values).collect()
 }
 
-/// Writes siblings with any bytes as their values and metadata.
+/// Writes siblings whose values and metadata contain arbitrary bytes.
 fn write_siblings(cluster: &Local) {
     for (number, value) in seeded(vec(bytes(), 12)).into_iter().enumerate() {
         let options: [&[u8]; 10] =
@@ -171,7 +170,7 @@ fn keys_of_every_type_come_back_equal_through_export_and_through_backup() {
 
     let target = Local::start(3);
     target.ok(0, &["import", &path("default.jsonl"), "--bucket", "redis-db-3"], b"");
-    // The second import replaces what the keys hold, whatever that is.
+    // The second import replaces the keys' values, whatever their type.
     let mut redis = Redis::connect(&target, 1, 3);
     for key in keys.keys().step_by(4) {
         call(&mut redis, key, &("DEL", Vec::new()));
