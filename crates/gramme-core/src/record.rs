@@ -7,8 +7,8 @@
 //!
 //! Invariant: siblings ascend by dot, each dot at most once, and every sibling's dot lies inside the clock.
 //!
-//! Nodes send whole records and never differences, so that a record which holds a dot also holds that dot's past. Only the elements
-//! of a large collection travel apart, and a node has them all before it stores or shows the record.
+//! Nodes send whole records, never deltas, so that a record that holds a dot also holds that dot's causal history. Only the elements of a
+//! large collection travel separately, and a node has them all before it stores or returns the record.
 
 mod spent;
 mod spent_list;
@@ -27,7 +27,7 @@ use bytes::Bytes;
 use spent::{bound_spent, place_of};
 pub use spent_list::SpentList;
 
-/// The content that a write left.
+/// What a write stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     /// A value: these bytes.
@@ -41,19 +41,17 @@ pub enum Content {
 /// One version of a key: the outcome of one write that no later write has replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sibling {
-    /// The write's name.
+    /// The write's unique id.
     pub dot: Dot,
-    /// The content that the write left.
     pub content: Content,
-    /// The hybrid time at which the coordinator took the write. A write that only changes a value's lifetime, and the
-    /// tombstone that replaces an expired value, keep the value's stamp. Dots, not stamps, decide which write replaced
-    /// which.
+    /// The hybrid time at which the coordinator accepted the write. A write that only changes a value's TTL, and the tombstone that
+    /// replaces an expired value, keep the value's stamp. Dots, not stamps, decide which write replaced which.
     pub stamp: Stamp,
-    /// The client's name for the write; its retries carry the same.
+    /// The client's id for the write, which its retries share.
     pub request: RequestId,
     /// [`checksum`] of the content, made by the coordinator and checked by every reader and repairer.
     pub checksum: u64,
-    /// The node that coordinated the write. It is shown to people; nodes never order writes by it.
+    /// The node that coordinated the write. It is informational; nodes never order writes by it.
     pub author: NodeId,
     /// Milliseconds after `stamp` at which a value expires and reads as a tombstone; 0 means never.
     pub ttl_ms: u64,
@@ -73,17 +71,16 @@ pub struct Spent {
     /// The stamp of the write that overwrote it. Records forget entries that are older than [`SPENT_MS_MAX`](crate::limits::SPENT_MS_MAX). In a
     /// context, where nothing has overwritten the write yet, this is the write's own stamp.
     pub stamp: Stamp,
-    /// A number that grows with every overwrite of the key. It tells coordinators which writes were overwritten last,
-    /// even if their wall clocks disagree. The overwriting coordinator makes it greater than every turn in its record,
-    /// and no less than the span of the new record's clock, which also covers what only the client had read. 0 in a
-    /// context.
+    /// A sequence number that grows with every overwrite of the key. It shows which writes were overwritten last, even if the coordinators'
+    /// system clocks disagree. The overwriting coordinator makes it greater than every sequence number in its record, and no less than the
+    /// span of the new record's clock, which also covers what only the client had read. 0 in a context.
     pub turn: u64,
     /// Whether the client that overwrote the write had read it. A put without a context in an `lww` bucket overwrites
     /// what its coordinator finds, which the client has not read.
     pub shown: bool,
 }
 
-/// The state of one key; see the module.
+/// The state of one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// The dots of everything in the record's past, its own siblings included.
@@ -102,7 +99,7 @@ pub fn checksum(content: &Content) -> u64 {
 }
 
 impl Sibling {
-    /// Returns the value, if the sibling is one and has not expired. A collection is none.
+    /// Returns the value, unless the sibling is a tombstone, a collection, or expired.
     pub fn live_value(&self, now_ms: u64) -> Option<&Bytes> {
         match &self.content {
             Content::Value(value) if !self.expired(now_ms) => Some(value),
@@ -110,7 +107,7 @@ impl Sibling {
         }
     }
 
-    /// Whether readers find a value here, or a collection.
+    /// Whether the sibling is an unexpired value or collection.
     pub fn is_live(&self, now_ms: u64) -> bool {
         self.content != Content::Tombstone && !self.expired(now_ms)
     }
@@ -157,7 +154,7 @@ impl Sibling {
         self.ttl_ms = if expiry == 0 { 0 } else { expiry.saturating_sub(self.stamp.ms()).max(1) };
     }
 
-    /// Replaces or removes a metadata entry of the store's own.
+    /// Replaces or removes an internal metadata entry.
     pub(crate) fn set_meta(&mut self, name: &'static [u8], value: Option<Bytes>) {
         self.meta.retain(|(other, _)| other != name);
         self.meta.extend(value.map(|value| (Bytes::from_static(name), value)));
@@ -169,7 +166,7 @@ impl Sibling {
 }
 
 impl Record {
-    /// Returns the record of a key that nobody has written.
+    /// Returns the record of a key that was never written.
     pub const fn new() -> Record {
         Record { clock: Clock::new(), siblings: Vec::new(), spent: SpentList::new() }
     }
@@ -179,7 +176,7 @@ impl Record {
         Record::from_read(clock, siblings, SpentList::of(spent))
     }
 
-    /// Returns a record that has this sibling and no past.
+    /// Returns a record with this sibling and no history.
     pub fn with_only(sibling: Sibling) -> Record {
         let mut clock = Clock::new();
         clock.add_dot(sibling.dot);
@@ -203,7 +200,7 @@ impl Record {
         &self.spent
     }
 
-    /// Whether the record has neither siblings nor a past.
+    /// Whether the record has neither siblings nor a history.
     pub fn is_empty(&self) -> bool {
         self.siblings.is_empty() && self.clock.is_empty()
     }
@@ -230,9 +227,9 @@ impl Record {
         self.siblings.iter().map(of).sum()
     }
 
-    /// Returns the record that a coordinator stores for a write: without the siblings that the context covers, and with
-    /// the new one. `sibling.dot` must have the next number of the coordinator's own counter. If a sibling has this dot
-    /// already, the process stops, since one of two writes with the same name would be lost.
+    /// Returns the record that a coordinator stores for a write: without the siblings that the context covers, and with the new one.
+    /// `sibling.dot` must have the next number of the coordinator's own counter. If a sibling already has this dot, the process stops,
+    /// since one of the two writes would be lost.
     ///
     /// The rules: `docs/protocol.md#versions-and-contexts`, and the paper, 4.4.
     pub fn put(&self, context: &Context, sibling: Sibling) -> Record {
@@ -260,8 +257,8 @@ impl Record {
         // write does not overwrite itself.
         let overwritten = dropped.iter().map(Sibling::spent).chain(context.requests.iter().copied());
         let others = overwritten.filter(|s| (s.request, s.checksum) != (sibling.request, sibling.checksum));
-        // A coordinator without the key's record remembers no turns. It uses the span of the clock instead, since the
-        // clock includes the client's context.
+        // A coordinator without the key's record knows no sequence numbers. It uses the span of the clock instead, since the clock includes
+        // the client's context.
         let last = self.spent.iter().map(|s| s.turn).max().unwrap_or(0);
         let turn = last.saturating_add(1).max(clock.span());
         let mut new: Vec<Spent> = others.map(|s| Spent { stamp: sibling.stamp, turn, shown, ..s }).collect();
@@ -295,28 +292,23 @@ impl Record {
         record
     }
 
-    /// Removes the second copies that retries leave. Of siblings with the same request and content it keeps the one
-    /// with the greatest dot, and it removes siblings whose write was overwritten under another dot. The clock keeps
-    /// all dots. [`Record::join`] does not do this, because one replica may have forgotten the request id by which the
-    /// other recognises a copy; replicas still become equal.
+    /// Removes the duplicates that retries leave. Of siblings with the same request id and content it keeps the one with the greatest dot,
+    /// and it removes siblings whose write was overwritten under another dot. The clock keeps all dots. [`Record::join`] does not do this,
+    /// because one replica may have forgotten the request id by which the other recognises a duplicate; replicas still converge.
     ///
-    /// A put without a context in an `lww` bucket overwrites what its coordinator finds, which its client has not read.
-    /// Two such writes, each tried at two coordinators, may each have overwritten the other. Dropping both would lose
-    /// an acknowledged write. So
+    /// A put without a context in an `lww` bucket overwrites what its coordinator finds, which its client has not read. Two such writes,
+    /// each tried at two coordinators, may each have overwritten the other. Dropping both would lose an acknowledged write. So:
     ///
-    /// * if the client of the overwriting write had not read the overwritten one, the overwritten one is removed only
-    ///   while the record still has the overwriting one and does not know that it was overwritten itself;
-    /// * a write that overwrote what its client had not read stays as long as the record has no sibling of the
-    ///   overwritten write.
+    /// - If the client of the overwriting write had not read the overwritten one, the overwritten one is removed only while the record
+    ///   still has the overwriting one, and does not know it to be overwritten itself.
+    /// - A write that overwrote what its client had not read stays as long as the record has no sibling of the overwritten write.
     ///
-    /// Writes whose clients had read what they overwrote cannot overwrite each other: each began after the write that
-    /// its client had read.
+    /// Writes whose clients had read what they overwrote cannot overwrite each other: each began after the write that its client had read.
     ///
-    /// Returns `true` if it removed a sibling. A replica that stores the result gives the removal a dot of its own
-    /// ([`Record::with_event`]). Otherwise a replica that has forgotten the request id would keep the second copy of
-    /// the write for ever.
+    /// Returns `true` if it removed a sibling. A replica that stores the result gives the removal its own dot ([`Record::with_event`]).
+    /// Otherwise a replica that has forgotten the request id would keep the duplicate forever.
     ///
-    /// The siblings of a number, a collection or a HyperLogLog stay, since each may know of changes that the others lack.
+    /// The siblings of a counter, a collection or a HyperLogLog are kept, since each may have changes that the others lack.
     pub fn collapse_retries(&mut self) -> bool {
         if self.siblings.len() < 2 || self.merges() {
             return false;
@@ -349,7 +341,7 @@ impl Record {
         self.siblings.len() < before
     }
 
-    /// Whether readers merge the siblings to one value.
+    /// Whether the record is a CRDT, whose siblings readers merge into one value.
     pub fn merges(&self) -> bool {
         counter::has_runs(self)
             || collection::has_seen(self)
@@ -371,12 +363,10 @@ impl Record {
             || (self.spent != other.spent && self.spent.join(&other.spent) != self.spent)
     }
 
-    /// Whether this record tells anything new to a replica that has seen only `seen`: it shows a sibling, or names an
-    /// event, that the replica has not seen. It is not enough to look at siblings: a replica may overwrite a write that
-    /// it never merged, because a client's context covers that write. The replica then does not know the write's
-    /// request id, and would keep a second copy that a retry left. It is enough to look at the last event of each run
-    /// of the clock: this event belongs to the key, and its record includes what earlier events of the same incarnation
-    /// had put there.
+    /// Whether this record has anything new for a replica that has seen only `seen`: a sibling or an event that the replica has not seen.
+    /// Checking siblings is not enough: a replica may overwrite a write that it never merged, because a client's context covers that write.
+    /// The replica then does not know the write's request id, and would keep a duplicate left by a retry. Checking the last event of each
+    /// interval is enough: that event belongs to the key, and its record includes the effects of the same incarnation's earlier events.
     pub fn is_news_to(&self, seen: &Seen) -> bool {
         let mut last = self.clock.intervals().iter().map(|run| Dot::new(run.incarnation, run.hi));
         last.any(|dot| !seen.has(dot)) || self.siblings.iter().any(|s| !seen.has(s.dot))
@@ -409,8 +399,8 @@ impl Record {
         Some((context, stamp))
     }
 
-    /// Returns when the first value of the record expires, in milliseconds since 1970, if any does. A number, a
-    /// collection or a HyperLogLog that several nodes have changed is one value.
+    /// Returns when the record's first value expires, in milliseconds since 1970, if any does. The siblings of a counter, a collection or a
+    /// HyperLogLog count as one value.
     pub fn expires_ms(&self) -> Option<u64> {
         if let Some(at) = hyperloglog::siblings::expires_ms(self) {
             return Some(at).filter(|&at| at > 0);
@@ -446,15 +436,13 @@ impl Record {
 
     /// Returns the last written of the concurrent siblings, tombstones included; `None` if there are no siblings.
     ///
-    /// If a value and a tombstone have the same stamp, the value wins. The tombstone that replaces an expired value
-    /// takes over that value's stamp. So does the write that extends the value's lifetime, and the extended value must
-    /// win.
+    /// If a value and a tombstone have the same stamp, the value wins. The tombstone that replaces an expired value inherits that value's
+    /// stamp. So does the write that extends the value's TTL, and the extended value must win.
     pub fn last_written(&self) -> Option<&Sibling> {
         self.siblings.iter().max_by_key(|s| (s.stamp, s.content != Content::Tombstone, s.dot))
     }
 
-    /// Returns the writes whose siblings a reader of this record is shown: the newest, if a context has no room for
-    /// all.
+    /// Returns the writes whose siblings a reader of this record sees; only the newest, if not all fit into a context.
     pub fn requests_seen(&self) -> Vec<Spent> {
         let mut seen: Vec<Spent> = self.siblings.iter().map(Sibling::spent).collect();
         bound_spent(&mut seen);
@@ -481,8 +469,7 @@ impl Record {
         self.spent.iter().filter(|p| siblings.iter().any(|by| by.stamp == p.stamp)).collect()
     }
 
-    /// Returns the record without anything that says that these siblings of another record, in order of dot, were
-    /// overwritten.
+    /// Returns the record without any evidence that these siblings of another record, given in order of dot, were overwritten.
     pub(crate) fn sparing<'s>(&self, siblings: impl Iterator<Item = &'s Sibling>) -> Record {
         let spared: Vec<&Sibling> = siblings.filter(|s| self.sibling(s.dot).is_none()).collect();
         let mut rest = self.clone();
@@ -491,8 +478,8 @@ impl Record {
         Record { spent: SpentList::of(self.spent.iter().filter(|p| !is_spared(p)).collect()), ..rest }
     }
 
-    /// Returns the record with another clock, which must cover all siblings. Only for a clock that leaves out nothing
-    /// but dots that no home needs any more; see [`crate::reclaim::lean`].
+    /// Returns the record with another clock, which must cover all siblings. The clock may omit only dots that no home needs any more; see
+    /// [`crate::reclaim::strip_clock`].
     pub(crate) fn with_clock(mut self, clock: Clock) -> Record {
         self.clock = clock;
         self.assert_invariant();
@@ -504,7 +491,7 @@ impl Record {
         self.siblings.iter().filter_map(elements_of).filter(|elements| elements.is_large())
     }
 
-    /// Returns the siblings whose elements are elsewhere: their dots, and their summaries.
+    /// Returns the dots and summaries of the siblings that hold a summary instead of their elements.
     pub fn summaries(&self) -> impl Iterator<Item = (Dot, &Arc<Elements>)> {
         let all = self.siblings.iter().filter_map(|sibling| Some((sibling.dot, elements_of(sibling)?)));
         all.filter(|(_, elements)| elements.is_summary())
@@ -547,7 +534,7 @@ impl Record {
         bare
     }
 
-    /// Changes what siblings hold. Their dots must stay.
+    /// Modifies the siblings in place. Their dots must not change.
     pub(crate) fn amend(&mut self, change: impl FnMut(&mut Sibling)) {
         self.siblings.iter_mut().for_each(change);
     }

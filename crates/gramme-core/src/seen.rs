@@ -1,8 +1,8 @@
 //! The seen clock of one partition replica: the dots of all writes that the replica has merged.
 //!
-//! For each incarnation it has a row of runs of numbers. Usually this is a single run from 0, the *base*. Runs above a
-//! hole are *exceptions*. When a node merges data, it stores the changed row in the same batch. So a dot is in the seen
-//! clock if and only if the store has a state with that dot in its past (`docs/protocol.md#deletes` builds on this).
+//! For each incarnation it has a row of ranges of sequence numbers. Usually this is a single range from 0, the *base*. Ranges above a hole
+//! are *exceptions*. When a node merges data, it stores the changed row in the same batch. So a dot is in the seen clock if and only if the
+//! store has a state with that dot in its causal history (`docs/protocol.md#deletes` builds on this).
 //!
 //! A replica adds a dot only when it has merged the write or a state that replaced it.
 
@@ -19,24 +19,24 @@ pub struct Seen {
     rows: BTreeMap<Incarnation, SeenRow>,
 }
 
-/// The numbers of one incarnation: disjoint ascending runs `(lo, hi]` that do not touch.
+/// The sequence numbers of one incarnation: disjoint ascending ranges `(lo, hi]` that do not touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeenRow {
     runs: Vec<(u64, u64)>,
 }
 
 impl SeenRow {
-    /// Returns a row of these runs, which may come in any order.
+    /// Returns a row of these ranges, which may come in any order.
     pub fn from_runs(runs: impl IntoIterator<Item = (u64, u64)>) -> SeenRow {
         let mut runs: Vec<(u64, u64)> = runs.into_iter().collect();
-        // Sorted, so that `add` appends each run at the end instead of inserting it.
+        // Sorted, so that `add` appends each range at the end instead of inserting it.
         runs.sort_unstable();
         let mut row = SeenRow { runs: Vec::with_capacity(runs.len()) };
         runs.iter().for_each(|&(lo, hi)| _ = row.add(lo, hi));
         row
     }
 
-    /// Returns the runs in ascending order.
+    /// Returns the ranges in ascending order.
     pub fn runs(&self) -> &[(u64, u64)] {
         &self.runs
     }
@@ -94,7 +94,7 @@ impl SeenRow {
         true
     }
 
-    /// Returns the runs `(lo, hi]` of `other` that this row lacks.
+    /// Returns the ranges `(lo, hi]` of `other` that this row lacks.
     pub fn lacking<'a>(&'a self, other: &'a SeenRow) -> impl Iterator<Item = (u64, u64)> + 'a {
         other.runs.iter().flat_map(move |&(lo, hi)| {
             let from = self.runs.partition_point(|run| run.1 <= lo);
@@ -172,7 +172,7 @@ impl Seen {
         self.lacking(other).next().is_none()
     }
 
-    /// Returns the runs that `other` has and this clock lacks.
+    /// Returns the intervals that `other` has and this clock lacks.
     pub fn lacking<'a>(&'a self, other: &'a Seen) -> impl Iterator<Item = Interval> + 'a {
         static NOTHING: SeenRow = SeenRow { runs: Vec::new() };
         other.rows.iter().flat_map(move |(&incarnation, row)| {
@@ -248,7 +248,7 @@ pub fn read_row(r: &mut Reader<'_>) -> Result<SeenRow, BadBytes> {
     Ok(SeenRow { runs })
 }
 
-/// The fewest bytes that the row of one incarnation, and one run of it, can take.
+/// The minimum encoded sizes of one incarnation's row, and of one range.
 const ROW_BYTES_MIN: usize = 11;
 const RUN_BYTES_MIN: usize = 2;
 
@@ -309,7 +309,7 @@ mod tests {
             assert!(read_seen(&mut Reader::new(&bytes[..cut])).is_err(), "cut at {cut}");
         }
         let twice = [&[2], &bytes[1..14], &bytes[1..14]].concat();
-        assert!(read_seen(&mut Reader::new(&twice)).is_err(), "an incarnation stands there once");
+        assert!(read_seen(&mut Reader::new(&twice)).is_err(), "an incarnation must not occur twice");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Which node is the primary of a partition (`docs/commands.md#primaries`).
+//! Decides which node is the primary of a partition (`docs/commands.md#primaries`).
 //!
-//! A node becomes the primary by starting a term that every member in reach accepts. It needs no majority, so each side of a network
-//! partition has a primary of its own. Terms live in memory.
+//! A node becomes the primary by starting a term that every reachable member accepts. It needs no majority, so each side of a network
+//! partition has its own primary. Terms are kept only in memory.
 
 use crate::id::NodeId;
 use crate::seen::Seen;
@@ -22,7 +22,7 @@ pub struct Primacy {
     /// The highest term that this node has heard of.
     term: Term,
     role: Role,
-    /// What the other homes had seen when they accepted this node's term, until this node has seen as much.
+    /// What the other homes had seen when they accepted this node's term; `None` once this node has caught up with it.
     owed: Option<Seen>,
 }
 
@@ -60,7 +60,7 @@ impl Primacy {
         matches!(&self.role, Role::Candidate(accepted) if !accepted.contains(&member))
     }
 
-    /// Notes that a member has accepted a term. `seen` is what it has seen of the partition, if it is a home.
+    /// Records that a member has accepted a term. `seen` is its seen clock for the partition, if it is a home.
     pub fn accepted_by(&mut self, member: NodeId, term: Term, seen: Option<&Seen>) {
         if let Role::Candidate(accepted) = &mut self.role
             && term == self.term
@@ -79,7 +79,7 @@ impl Primacy {
         is_accepted
     }
 
-    /// Takes another node's term, and stops serving. Returns `false`, and changes nothing, if this node knows a higher one.
+    /// Adopts another node's term, and stops serving. Returns `false`, and changes nothing, if this node knows a higher one.
     pub fn follow(&mut self, term: Term) -> bool {
         let is_current = term >= self.term;
         if is_current {
@@ -97,8 +97,8 @@ impl Primacy {
         was_primary
     }
 
-    /// Whether this node has all the writes of earlier terms. Only then may it overwrite a key without reading the other homes:
-    /// a write replaces only those additions and elements that its coordinator has.
+    /// Whether this node has all the writes of earlier terms. Only then may it overwrite a key without reading the other homes: a write
+    /// replaces only the increments and elements that its coordinator has.
     pub fn has_caught_up(&mut self, has_seen: impl FnOnce(&Seen) -> bool) -> bool {
         self.owed.take_if(|owed| has_seen(owed));
         self.owed.is_none()

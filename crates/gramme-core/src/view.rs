@@ -19,15 +19,15 @@ pub enum View<'a> {
 }
 
 impl Record {
-    /// Makes a record that was read ready for clients: the siblings of a number, a collection or a HyperLogLog become one value.
-    /// Nobody may store it.
+    /// Prepares a record for clients: the siblings of a counter, a collection or a HyperLogLog are merged into one value. The result must
+    /// not be stored.
     pub fn show(&mut self, now_ms: u64) {
         hyperloglog::siblings::show(self);
         counter::show(self, now_ms);
         collection::show(self, now_ms);
     }
 
-    /// Whether readers find a value. Siblings may have values and yet show none together, or the other way round.
+    /// Whether readers find a value. Siblings may have values and yet merge to none, or the other way round.
     pub fn shows_a_value(&self, mode: Mode, now_ms: u64) -> bool {
         let mut shown = Cow::Borrowed(self);
         if self.siblings().len() > 1 {

@@ -8,23 +8,23 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::{Ordering, Reverse};
 
-/// Keeps the entries of the 16 writes that were overwritten last by stamp, and of the 16 that were overwritten last by
-/// turn. By stamp alone, a coordinator with a slow clock would lose its own entries at once. The newest come first.
+/// Keeps the entries of the 16 writes that were overwritten last by stamp, and of the 16 that were overwritten last by sequence number. By
+/// stamp alone, a coordinator with a slow clock would lose its own entries at once. The newest come first.
 ///
-/// Several writes may have overwritten one write, each at its own coordinator. Of these entries it keeps the one with
-/// the latest stamp and the one with the greatest turn, and never makes one entry of two: a cut between two joins would
-/// then remove one half or the other, and homes that join in another order would not agree. Writes whose client had
-/// read what it overwrote, and those whose client had not, have entries of their own for the same reason.
+/// Several writes may have overwritten one write, each at its own coordinator. Of these entries it keeps the one with the latest stamp and
+/// the one with the greatest sequence number, and never combines two into one: truncating the list between two joins would then remove one
+/// half or the other, and homes that join in another order would disagree. For the same reason, overwrites by a client that had read the
+/// write and by one that had not get separate entries.
 pub(super) fn bound_spent(spent: &mut Vec<Spent>) {
-    // Every request comes here several times, most often with a list that is in order.
+    // Every request passes through here several times, usually with a sorted list.
     if spent.len() > IN_ORDER_MAX || !is_in_order(spent) {
         *spent = last_by_stamp_and_by_turn(spent);
     } else if spent.len() > SPENT_MAX {
         let mut is_by_turn = vec![true; spent.len()];
         for _ in SPENT_MAX..spent.len() {
-            // Of several with the same turn, the last one goes first.
+            // Among equal sequence numbers, the last entry is dropped first.
             let left = (0..spent.len()).rev().filter(|&at| is_by_turn[at]);
-            let least = left.min_by_key(|&at| spent[at].turn).expect("fewer go than there are");
+            let least = left.min_by_key(|&at| spent[at].turn).expect("some entries always remain");
             is_by_turn[least] = false;
         }
         let mut at = 0;
@@ -35,7 +35,7 @@ pub(super) fn bound_spent(spent: &mut Vec<Spent>) {
     }
 }
 
-/// The quick way takes the square of what it must drop. It is for the lists of two records.
+/// The shortcut for sorted lists is quadratic in the entries that it drops, so it is limited to the lists of two records.
 const IN_ORDER_MAX: usize = 2 * SPENT_KEPT_MAX;
 
 fn last_by_stamp_and_by_turn(spent: &[Spent]) -> Vec<Spent> {
@@ -46,7 +46,7 @@ fn last_by_stamp_and_by_turn(spent: &[Spent]) -> Vec<Spent> {
     kept
 }
 
-/// Returns the first entry of each write in this order, and of these the first few.
+/// Returns each write's first entry in this order, for the first [`SPENT_MAX`] writes.
 fn last_of_each_write<K: Ord>(spent: &[Spent], order: impl Fn(&Spent) -> K) -> Vec<Spent> {
     let mut sorted = spent.to_vec();
     sorted.sort_unstable_by_key(order);
@@ -78,7 +78,7 @@ fn turn_and_place(s: &Spent) -> (Reverse<u64>, Place) {
     (Reverse(s.turn), place_of(s))
 }
 
-/// Whether the entries are in order and each is of another write. Now and then this is `false` although it is so.
+/// Whether the entries are sorted and belong to distinct writes. False negatives are possible.
 fn is_in_order(spent: &[Spent]) -> bool {
     let mut known = [0u64; 64];
     let is_new = |s: &Spent| {
@@ -118,7 +118,7 @@ pub(super) fn merged(ours: &[Spent], theirs: &[Spent]) -> Vec<Spent> {
 mod tests {
     use super::*;
 
-    /// Few numbers, so that writes, stamps and turns often occur twice.
+    /// Uses small ranges, so that writes, stamps and sequence numbers often repeat.
     fn lists() -> impl Iterator<Item = Vec<Spent>> {
         let mut seed = 1u64;
         let mut below = move |max: u64| {
@@ -151,7 +151,7 @@ mod tests {
             assert_eq!(both, last_by_stamp_and_by_turn(&[before, bounded.clone()].concat()));
             before = bounded;
         }
-        assert!(in_order > 1_000, "the quick way was tried {in_order} times");
+        assert!(in_order > 1_000, "the shortcut was taken {in_order} times");
     }
 
     #[test]

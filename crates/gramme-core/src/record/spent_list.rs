@@ -9,12 +9,12 @@ use crate::limits::{SPENT_KEPT_MAX, SPENT_MAX, SPENT_MS_MAX};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The overwritten writes that a record remembers, the newest first. The list stays encoded, as in
-/// `docs/format/record.md`: every request carries it from node to node, and few look at what is in it.
+/// The overwritten writes that a record remembers, newest first. The list stays encoded, as in `docs/format/record.md`: every request
+/// carries it from node to node, and few read it.
 ///
-/// Usually a write adds one entry at the front, and the last one goes when the list is full. Two quick ways do this
-/// without the rules of `bound_spent`. They need entries whose turns descend as their stamps do: the writes that were
-/// overwritten last by turn are then the last ones by stamp too, and the record remembers the first 16.
+/// Usually a write adds one entry at the front, and drops the last one if the list is full. Two shortcuts do this without `bound_spent`.
+/// They require that sequence numbers descend along with the stamps: the latest overwrites by sequence number are then also the latest by
+/// stamp, and the record remembers the first 16.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpentList {
     count: usize,
@@ -59,7 +59,7 @@ impl SpentList {
         w.raw(&self.encoded);
     }
 
-    /// Reads what [`SpentList::write`] wrote. The list is a slice of `whole`; see [`Reader::bytes_of`].
+    /// Reads what [`SpentList::write`] wrote. The list is a slice of `buffer`; see [`Reader::bytes_of`].
     pub(crate) fn read(r: &mut Reader<'_>, whole: &Bytes) -> Result<SpentList, BadBytes> {
         let (count, start) = skip(r)?;
         Ok(SpentList { count, encoded: whole.slice(start..r.position()) })
@@ -87,8 +87,8 @@ impl SpentList {
         SpentList::of(all)
     }
 
-    /// Returns the list with one more entry at the front, if nothing else changes but that a full list loses its last
-    /// entry. The entry must be of a write that the list does not have.
+    /// Prepends an entry, dropping the last one of a full list. Returns `None` if more than that would have to change. The entry must be
+    /// for a write that is not in the list.
     fn with_first(&self, first: &Spent) -> Option<SpentList> {
         let (mut entries, mut before, mut last) = (Entries { left: &self.encoded }, *first, 0);
         while !entries.left.is_empty() {
@@ -119,9 +119,8 @@ impl SpentList {
         SpentList::of(merged(&self.iter().collect::<Vec<_>>(), &other.iter().collect::<Vec<_>>()))
     }
 
-    /// Whether this list has everything that would remain of `older`, as at a home that takes a write: the coordinator
-    /// had the same list, has added an entry or two at the front, and may have dropped others at the end. Now and then
-    /// this is `false` although it is so.
+    /// Whether this list has everything that would remain of `older`. That is typical when a home receives a write: the coordinator had the
+    /// same list, added an entry or two at the front, and may have dropped others at the end. False negatives are possible.
     fn continues(&self, older: &SpentList) -> bool {
         let mut entries = Entries { left: &self.encoded };
         let mut shared = self.count;
@@ -142,7 +141,7 @@ impl SpentList {
     }
 }
 
-/// Reads over a list. Returns how many entries it has, and where the first one begins.
+/// Skips a list. Returns how many entries it has, and where the first one begins.
 fn skip(r: &mut Reader<'_>) -> Result<(usize, usize), BadBytes> {
     let count = r.count(SPENT_KEPT_MAX)?;
     let start = r.position();
@@ -154,7 +153,7 @@ fn skip(r: &mut Reader<'_>) -> Result<(usize, usize), BadBytes> {
     Ok((count, start))
 }
 
-/// Whether `next` comes after `one` in a list, both by stamp and by turn.
+/// Whether `next` comes after `one` in a list, both by stamp and by sequence number.
 fn descends(one: &Spent, next: &Spent) -> bool {
     one.turn >= next.turn && place_of(one) < place_of(next)
 }
@@ -175,7 +174,7 @@ struct Entries<'a> {
 impl Iterator for Entries<'_> {
     type Item = Spent;
 
-    // Each request goes through some of the lists several times, mostly for one number of each entry.
+    // Each request iterates over some of the lists several times, mostly for a single field of each entry.
     #[inline(always)]
     fn next(&mut self) -> Option<Spent> {
         let (fixed, rest) = self.left.split_first_chunk::<FIXED_BYTES>()?;

@@ -1,4 +1,4 @@
-//! Bucket settings spread as facts that merge: in any order, by any path, every node ends with the same.
+//! Tests of bucket settings: merging them in any order gives every node the same result.
 
 use crate::common::cases;
 use gramme_core::bucket::{
@@ -146,7 +146,7 @@ fn settings_outside_their_limits_are_refused_by_name() {
 
 #[test]
 fn a_count_too_large_for_its_byte_stays_too_large() {
-    // 253 to 255 stand for one, quorum and all: a count may not turn into one of them on its way.
+    // 253 to 255 encode one, quorum and all: a count must not turn into one of them when it is encoded.
     for count in 253..=255 {
         let mut w = Writer::new();
         let settings = BucketSettings { r: Level::Count(count), ..BucketSettings::default_of("b") };

@@ -1,5 +1,5 @@
-//! How nodes that hear of each other late come from one layout to the next: nobody writes by less than anyone reads by,
-//! and everyone arrives.
+//! Tests of ring changes under delayed gossip: every node writes to all layouts that any node reads from, and all nodes reach the last
+//! layout.
 
 use crate::rings::member;
 use gramme_core::change::{BadLink, Cause, Chain, Link, Progress, Stand, Step, catch_up, stand};
@@ -31,7 +31,7 @@ fn decree(lineage: u64, version: u64) -> Decree {
     Decree { lineage, version }
 }
 
-/// As if everyone had accepted it.
+/// Returns a link that all members have accepted.
 fn chosen(parent: &Layout, at: Decree, layout: Layout) -> Link {
     let accepted_by = parent.members().iter().map(|member| member.id).collect();
     let ballot = Ballot { round: 1, node: NodeId(1), attempt: 1 };
@@ -51,7 +51,7 @@ fn links(parent: &Layout, after: Decree, changes: &[(u64, Change)]) -> Vec<Link>
     links
 }
 
-/// Nodes that know of each other what they heard last.
+/// A model of nodes that know each other's progress only through gossip.
 struct Crowd {
     nodes: BTreeMap<NodeId, One>,
     dice: u64,
@@ -61,7 +61,7 @@ struct One {
     chain: Chain,
     mine: Progress,
     said: BTreeMap<NodeId, Progress>,
-    /// By what it writes at this moment.
+    /// The layouts that the node currently writes to.
     live: BTreeSet<Decree>,
     up: bool,
 }
@@ -88,7 +88,7 @@ impl Crowd {
         links.iter().for_each(|link| _ = one.chain.add(link).expect("a sound link"));
     }
 
-    /// One node does what it can, or hears what another knows.
+    /// A random node takes its next step, or gossips with another.
     fn step(&mut self, links: &[Link]) {
         let ids: Vec<NodeId> = self.nodes.iter().filter(|(_, one)| one.up).map(|(id, _)| *id).collect();
         let (me, other) = (ids[self.draw(ids.len())], ids[self.draw(ids.len())]);
@@ -136,7 +136,7 @@ impl Crowd {
         self.check();
     }
 
-    /// A member that reads by a layout finds there whatever any other member writes, unless that one is lost.
+    /// Checks that every running member writes to each layout that a running member reads from.
     fn check(&self) {
         let members = |one: &One, id: NodeId| {
             let layout = one.chain.layout(one.mine.reads).expect("known");
@@ -193,7 +193,7 @@ fn a_node_that_is_away_is_waited_for_and_one_that_is_lost_is_not() {
     crowd.run(&all, 3000);
     assert!(crowd.nodes.values().all(|one| one.mine.reads == decree(0, 1)), "one has said nothing");
     assert_eq!(crowd.stand(NodeId(2)).awaited, BTreeSet::from([NodeId(4)]), "and it is named");
-    // Somebody says that it will not come back: what waits in line is taken as soon as that is known.
+    // The node is declared lost, so the pending change proceeds as soon as that is known.
     let last = all.last().expect("a link").clone();
     let lost = links(&last.layout, last.decree, &[(4, Change::Lost)]);
     let forced: Vec<Link> = lost
@@ -210,7 +210,7 @@ fn a_node_that_is_away_is_waited_for_and_one_that_is_lost_is_not() {
     crowd.assert_all_at(all.last().expect("a link").decree);
 }
 
-/// A machine may die for good after it was removed, and before it has taken part in the change that removes it.
+/// A machine may fail permanently after it was removed, and before it has taken part in the change that removes it.
 #[test]
 fn a_removed_node_that_never_comes_back_is_waited_for_until_it_is_given_up() {
     let layout = first(4);
@@ -230,7 +230,7 @@ fn a_removed_node_that_never_comes_back_is_waited_for_until_it_is_given_up() {
     crowd.assert_all_at(at);
 }
 
-/// Otherwise a node that leaves would still be a home by that layout, have nothing to hand over, and say that it is done.
+/// Otherwise a leaving node would still be a home in that layout, have nothing to hand over, and report that it is done.
 #[test]
 fn nobody_writes_by_the_layout_that_a_lost_node_last_read_by() {
     let layout = first(4);
@@ -334,16 +334,16 @@ fn a_stranger_that_has_begun_a_change_is_not_left_behind_in_it() {
     for link in links(&one, decree(0, 1), &[(4, Change::Join(member(4, "z", 1)))]) {
         chain.add(&link).expect("a sound link");
     }
-    // It has heard of the change in time to write by it, and nobody has waited for it.
+    // It adopted the new layout in time, but no node waited for it.
     let mine = Progress { adopted: decree(0, 2), ..Progress::at(decree(0, 1)) };
     let said = (1..=4).map(|id| (NodeId(id), Progress::at(decree(0, 2)))).collect();
     assert_eq!(catch_up(&chain, mine, &said), Some(Progress::at(decree(0, 2))));
-    // Who was waited for takes the last step by itself.
+    // A node that the others waited for takes the last step by itself.
     let mine = Progress { filled: decree(0, 2), ..mine };
     assert_eq!(catch_up(&chain, mine, &said), None);
 }
 
-/// Seed 3231892738: the others had gone on to the next layout, and no node took another step.
+/// Seed 3231892738: the others had moved to the next layout, and no node took another step.
 #[test]
 fn a_stranger_that_has_filled_a_layout_reads_by_it_though_the_others_fill_the_next() {
     let one = first(3);
