@@ -1,12 +1,12 @@
-//! `gramme chaos`: breaks a cluster of real processes on purpose, one fault at a time, while clients send requests.
-//! Then the checkers of `gramme-check`, which are the same for every run, judge what the clients were told. The command
-//! fails if a promise was broken.
+//! `gramme chaos`: injects faults into a cluster of real processes, one at a time, while clients send requests. The checkers of
+//! `gramme-check`, which are the same for every run, then check the responses that the clients got. The command fails if a guarantee was
+//! broken.
 //!
-//! In a round, clients send requests, a fault happens in the middle and ends, the clients go on for a while, and then
-//! they stop. The cluster then gets time to become whole by itself. The contents of the homes are compared before
-//! anything is read, because reads repair. At the end of the run, the keys of all rounds are judged once more.
+//! In each round, clients send requests before, during and after one fault, and then stop. The cluster gets time to converge by itself. The
+//! contents of the homes are compared before anything is read, because reads repair. At the end of the run, the keys of all rounds are
+//! checked once more.
 //!
-//! This module knows nothing of how nodes work. It uses only their ports, processes, directories and links.
+//! This module treats nodes as black boxes. It uses only their ports, processes, directories and links.
 
 mod catch_up;
 mod counts;
@@ -48,19 +48,19 @@ pub(crate) struct Chaos {
     /// How many rounds; the faults take turns
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     rounds: u16,
-    /// Instead of rounds, one story with figures
+    /// Run one scenario with measurements, instead of rounds
     #[arg(long, ignore_case = true)]
     scenario: Option<Scenario>,
     /// What the clients do
     #[arg(long, default_value = "http", ignore_case = true)]
     workload: Workload,
-    /// Start no cluster and cause no fault: run the workload redis at these servers for --round-secs. Its keys stay there
+    /// Start no cluster and inject no fault: run the redis workload against these servers for --round-secs. Its keys stay there
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with_all = ["workload", "nodes", "rounds", "scenario", "faults", "port", "dir"])]
     redis: Vec<String>,
     /// How many writes or deletes the scenario has [default: 100000, 10000 for deletes]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     writes: Option<u32>,
-    /// The seed of all random choices; how the processes run still varies
+    /// The seed of all random choices; the timing of the processes still varies
     #[arg(long, default_value_t = 7)]
     seed: u64,
     /// Which faults to use, in turn
@@ -72,10 +72,10 @@ pub(crate) struct Chaos {
     /// How long a node is frozen, in seconds
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=3600))]
     stop_secs: u64,
-    /// How old a copied directory is when it comes back, in seconds
+    /// How old the copy of a directory is when it is restored, in seconds
     #[arg(long, default_value_t = 30)]
     copy_age_secs: u64,
-    /// How long a cluster may take to become whole after a round, or to change its ring, in seconds
+    /// How long a cluster may take to converge after a round, or to change its ring, in seconds
     #[arg(long, default_value_t = 60)]
     settle_secs: u64,
     /// Has no effect: nodes always remove tombstones that all homes have seen
@@ -93,7 +93,7 @@ pub(crate) struct Chaos {
     /// The directory of the cluster [default: a new one, which is removed if all went well]
     #[arg(long, value_name = "DIR", value_parser = crate::support::paths::whole())]
     dir: Option<PathBuf>,
-    /// Print the figures as JSON
+    /// Print the results as JSON
     #[arg(long)]
     json: bool,
 }
@@ -109,13 +109,13 @@ enum Workload {
 /// A scenario that runs instead of rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Scenario {
-    /// A node that was down for many writes comes back and soon has them all
+    /// A node that missed many writes comes back and catches up
     CatchUp,
     /// Nodes remove tombstones, keep them while a home is down, and remove them when it is back
     Deletes,
     /// Three nodes join, then three leave, while a node is killed in the middle of each transfer
     Ring,
-    /// Clients that know the homes of a key take turns with clients that ask any node: table 2 of the paper
+    /// Compare clients that contact a home of the key with clients that contact any node: table 2 of the paper
     Direct,
 }
 

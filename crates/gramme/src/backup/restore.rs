@@ -1,10 +1,12 @@
-//! `gramme restore`: gives the records of a backup back to a cluster.
+//! `gramme restore`: writes the records of a backup to a cluster.
 //!
-//! In the cluster that the backup was made of, nodes merge the records as late copies that no frontier vouches for.
-//! Values that were overwritten or deleted after the backup do not come back, and a second restore changes nothing. In
-//! any other cluster the dots of the records mean nothing. So `--anew` writes their values as new ones, to keys that
-//! have no value. `--overwrite` undoes a bad deployment: it replaces the present values by those of the backup, written
-//! as new ones, and only if `--yes` is given. Without `--yes` it says how many keys would change.
+//! In the cluster that the backup came from, nodes merge the records as late copies that no frontier vouches for. Values that were
+//! overwritten or deleted after the backup do not come back, and a second restore changes nothing.
+//!
+//! In any other cluster the records' dots mean nothing, so `--anew` stores their values as new writes, to keys that have no value.
+//!
+//! `--overwrite` undoes a bad deployment: it replaces the current values with those of the backup, as new writes. It needs `--yes`, and
+//! otherwise only prints how many keys would change.
 
 use super::Which;
 use super::manifest::Manifest;
@@ -45,11 +47,10 @@ pub(crate) struct Restore {
     /// values back
     #[arg(long)]
     anew: bool,
-    /// Write the values as new ones over what is there, to undo later writes; without --yes only print how many keys
-    /// would change
+    /// Overwrite the current values, to undo later writes; without --yes, only print how many keys would change
     #[arg(long, conflicts_with = "anew")]
     overwrite: bool,
-    /// Do overwrite the values
+    /// Confirm --overwrite
     #[arg(long, requires = "overwrite")]
     yes: bool,
     /// Print the result as JSON, and no progress
@@ -59,12 +60,12 @@ pub(crate) struct Restore {
     nodes: Nodes,
 }
 
-/// How many rows were read, stored, changed, left alone and refused.
+/// How many rows were read, stored, changed, skipped and refused.
 #[derive(Default)]
 struct Count {
     read: u64,
     stored: u64,
-    /// `None` if a node answered whose release does not report this number.
+    /// `None` if a node runs a release that does not report this count.
     changed: Option<u64>,
     kept: u64,
     failed: u64,
@@ -80,7 +81,7 @@ impl Restore {
         let (shelf, manifest) = self.which.open()?;
         self.check(client, &manifest).await?;
         let back = self.back();
-        // Users come first: while they are missing, a cluster may let everybody in.
+        // Restore users first, because a cluster without users may be open to everybody.
         let mut restored = Restored::default();
         if back != Back::Look {
             restored = users::restore(client, &self.nodes, &shelf, &manifest, self.bucket.is_empty()).await?;
@@ -90,7 +91,7 @@ impl Restore {
         let mut progress = Progress::begin(Some(manifest.bytes()), self.json);
         let mut count = Count { changed: Some(0), ..Count::default() };
         let mut bytes = 0;
-        // A chunk may have rows of several partitions: each request is a line in the audit log.
+        // A chunk may span several partitions, because each request adds a line to the audit log.
         let mut chunk = Writer::new();
         for part in &manifest.parts {
             let rows = rows_of(&shelf, &manifest, part)?;
@@ -146,7 +147,7 @@ impl Restore {
         )))
     }
 
-    /// Gives buckets without settings the settings that the backup has for them.
+    /// Restores the settings of buckets that have none in this cluster.
     async fn settings(&self, client: &Client, manifest: &Manifest) -> Result<(), Failure> {
         let here = client.buckets().await?;
         let has = |name: &str| here["buckets"].as_array().into_iter().flatten().any(|b| b["bucket"] == name);
@@ -159,8 +160,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Sends a chunk of rows. If a node cannot store some of them for the moment, the whole chunk is sent again, which
-    /// does no harm.
+    /// Sends a chunk of rows. If a node temporarily cannot store some of them, the whole chunk is resent, which is idempotent.
     async fn send(
         &self,
         client: &Client,

@@ -1,7 +1,7 @@
-//! The users in a backup: their names, their rights and the hashes of their tokens, never the tokens.
+//! The users in a backup: their names, their permissions and the hashes of their tokens, never the tokens themselves.
 //!
-//! A restore adds the users that the cluster neither has nor has removed. If the cluster lets everybody in, it does so
-//! before it restores any record, and waits until every node asks for a token. So what was guarded never stands open.
+//! A restore adds the users that the cluster neither has nor has removed. If the cluster is open to everybody, it adds them before any
+//! record, and waits until every node requires a token. Protected data is therefore never exposed.
 
 use super::manifest::{Manifest, Shelf, UsersFile, write_durably};
 use crate::support::failure::Failure;
@@ -14,16 +14,16 @@ use serde_json::Value as Json;
 use std::path::Path;
 use std::time::Duration;
 
-/// What the file holds. `docs/format/backup.md` describes it.
+/// The contents of the users file, which `docs/format/backup.md` describes.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Saved {
     format: u32,
-    /// Whether the cluster let in anybody without a token.
+    /// Whether the cluster accepted clients without a token.
     open: bool,
     users: Vec<Json>,
 }
 
-/// What became of the users of a backup.
+/// The result of restoring the users of a backup.
 #[derive(Debug, Default)]
 pub(super) struct Restored {
     pub(super) added: Vec<String>,
@@ -35,7 +35,7 @@ pub(super) struct Restored {
 pub(super) async fn save(client: &Client, partial: &Path, name: &str) -> Result<Option<UsersFile>, Failure> {
     let mut given = match client.users_to_save().await {
         Ok(given) => given,
-        // Nodes of releases without this question refuse it.
+        // Nodes of older releases refuse this request.
         Err(error)
             if error.kind() == Kind::Refused && error.status().is_some_and(|s| s == 400 || s == 404) =>
         {
@@ -96,7 +96,7 @@ fn parse(bytes: &[u8]) -> Result<Saved, String> {
     Ok(saved)
 }
 
-/// Restores the users of a backup. A restore of some buckets leaves them out, unless the cluster lets everybody in.
+/// Restores the users of a backup. A restore of only some buckets skips them, unless the cluster is open to everybody.
 pub(super) async fn restore(
     client: &Client,
     nodes: &Nodes,
@@ -122,7 +122,7 @@ pub(super) async fn restore(
             names.extend(list.as_array().into_iter().flatten().filter_map(Json::as_str).map(str::to_string));
         }
     }
-    // Also if the first node asked for a token before: an earlier run may have ended in between.
+    // Wait even if the first node already required a token: an earlier restore may have stopped halfway.
     wait_until_closed(client, nodes).await?;
     Ok(restored)
 }
@@ -136,7 +136,7 @@ fn unrestored(error: gramme_client::Error) -> Failure {
     }
 }
 
-/// Returns what an operator should know before the records come back.
+/// Returns a warning for the operator, to print before the records are restored.
 fn warning(manifest: &Manifest, saved: Option<&Saved>, is_open: bool) -> Option<String> {
     let name = &manifest.name;
     let open = "This cluster lets everybody in who reaches it: `gramme user add NAME admin` ends that.";
@@ -152,7 +152,7 @@ fn warning(manifest: &Manifest, saved: Option<&Saved>, is_open: bool) -> Option<
     }
 }
 
-/// Sorts the users so that those come first who can go on with the restore.
+/// Sorts enabled administrators first, because they can continue the restore.
 fn administrators_first(mut users: Vec<Json>) -> Vec<Json> {
     let is_admin = |user: &Json| {
         user["off"] == false
@@ -162,8 +162,8 @@ fn administrators_first(mut users: Vec<Json>) -> Vec<Json> {
     users
 }
 
-/// Waits for a cluster that has just begun: it may have users once its nodes know each other's release. One that may not
-/// have them yet says so when it gets them.
+/// Waits for a cluster that has just started: it can have users only once its nodes know each other's release. If it still cannot, it
+/// reports that when it is sent the users.
 async fn wait_for_formats(client: &Client) {
     for _ in 0..LOOKS_MAX {
         match client.upgrade_status().await {
@@ -173,8 +173,8 @@ async fn wait_for_formats(client: &Client) {
     }
 }
 
-/// Waits until no node lets in strangers any more: nodes hear of users from each other. Nodes that are down hear of them
-/// when they start.
+/// Waits until every connected node requires a token. Nodes learn of users from each other, and those that are down learn of them when they
+/// start.
 async fn wait_until_closed(client: &Client, nodes: &Nodes) -> Result<(), Failure> {
     let status = client.status().await?;
     for member in status["members"].as_array().into_iter().flatten() {

@@ -1,8 +1,8 @@
-//! The scenario "catch-up": a node is down during many writes. After its return it must soon have all these writes,
-//! while the requests of other clients hardly slow down.
+//! The "catch-up" scenario: a node is down during many writes. After its return it must soon have all of them, without slowing down the
+//! requests of other clients much.
 //!
-//! Some clients send requests at a steady pace, not as fast as they can. The scenario compares how long these requests
-//! take before the node is killed and while it catches up. It does not measure how much work the machine can do.
+//! Some clients send requests at a steady rate, not as fast as they can. The scenario compares their latency before the node is killed and
+//! while it catches up. It does not measure throughput.
 
 use super::foreground::{Foreground, Took, each_key};
 use super::settle::amiss;
@@ -47,7 +47,7 @@ pub(super) async fn catch_up(
     })
     .await?;
     let wrote_in = begun.elapsed();
-    // Waits before the node returns, so that the cost of the writes does not count.
+    // Wait before restarting the node, so that the cost of the writes does not count.
     sleep(WARM_UP).await;
     foreground.take();
     let begun = Instant::now();
@@ -68,8 +68,8 @@ pub(super) async fn catch_up(
     figures.print(as_json)
 }
 
-/// Returns what the nodes report as still to do. If they report nothing, it asks the homes of some keys what they hold,
-/// and returns how many of these keys are missing at some home.
+/// Returns the pending work that the nodes report. If there is none, it queries the homes of a sample of keys, and reports how many of
+/// those are missing at some home.
 async fn left_to_do(cluster: &TestCluster, client: &Client, writes: u32) -> Vec<String> {
     let mut left = amiss(cluster, client).await;
     if left.is_empty() {

@@ -1,5 +1,5 @@
-//! The numbers of a round, to which all clients add 1 again and again. Afterwards each number must lie between the additions
-//! that were acknowledged and these together with those that stayed without an answer.
+//! The counters of a round, which all clients increment repeatedly. Each final value must be at least the number of acknowledged
+//! increments, and at most that plus the number whose outcome is unknown.
 
 use super::load::{Rng, place};
 use crate::support::failure::Failure;
@@ -8,7 +8,7 @@ use gramme_client::{Client, Got, RequestId, Write};
 use gramme_core::Outcome;
 use std::collections::BTreeMap;
 
-/// How often clients have added 1 to each number.
+/// How often clients have incremented each counter.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Counts(BTreeMap<Key, Additions>);
 
@@ -19,8 +19,8 @@ struct Additions {
 }
 
 impl Counts {
-    /// Adds 1 to a number, and returns whether a node has answered the sum. Some additions have a name, and the client sends
-    /// them three times, as if it had got no answer.
+    /// Increments a counter, and returns whether a node acknowledged it. Some increments have a request id and are sent three times, as if
+    /// the responses had been lost.
     pub(super) async fn add(&mut self, client: &Client, key: Key, rng: &mut Rng) -> bool {
         let named = rng.below(NAMED_ONE_IN) == 0;
         let random = (0..4).fold(0, |id, _| id << 32 | u128::from(rng.below(u32::MAX)));
@@ -47,7 +47,7 @@ impl Counts {
         }
     }
 
-    /// Reads all numbers, and returns those that cannot be right.
+    /// Reads all counters, and returns those with impossible values.
     pub(super) async fn judge(&self, client: &Client) -> Result<Vec<Violation>, Failure> {
         let mut violations = Vec::new();
         for (&key, Additions { acknowledged, unsure }) in &self.0 {
@@ -71,5 +71,5 @@ impl Counts {
     }
 }
 
-/// A number remembers 200 names.
+/// One increment in this many has a request id, because a counter remembers only 200 ids.
 const NAMED_ONE_IN: u32 = 50;

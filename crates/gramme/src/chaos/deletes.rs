@@ -1,9 +1,8 @@
-//! The scenario "deletes". While all nodes are up, they must remove all tombstones within a set time. While a home is
-//! down, the other nodes must keep the tombstones, and say for which node they wait. After its return all nodes must
-//! remove them.
+//! The "deletes" scenario. While all nodes are up, they must remove all tombstones within a time limit. While a home is down, the others
+//! must keep the tombstones, and report which node they are waiting for. After its return, all nodes must remove them.
 //!
-//! The scenario uses each node's own count of tombstones, and asks the homes of some keys what they hold. The count
-//! alone is not enough, because a node that has not counted yet reports 0.
+//! The scenario uses each node's own count of tombstones, and also queries the homes of a sample of keys. The count alone is not enough,
+//! because a node that has not counted yet reports 0.
 
 use super::foreground::{Foreground, Took, each_key};
 use super::test_cluster::TestCluster;
@@ -29,7 +28,7 @@ struct Figures {
     /// homes still held.
     down_tombstones: u64,
     down_held: u32,
-    /// The members that the nodes named as those they wait for.
+    /// The members that the nodes reported waiting for.
     waits_for: Vec<String>,
     /// After the node's return: how long it took until the last tombstone was removed.
     back: Option<Duration>,
@@ -41,7 +40,7 @@ struct Figures {
 struct Left {
     /// The number of tombstones that the nodes count.
     counted: u64,
-    /// The number of sampled keys of which some home still holds anything, or does not answer.
+    /// The number of sampled keys for which some home still stores something, or does not respond.
     held: u32,
     /// The members that the nodes wait for.
     waits_for: Vec<String>,
@@ -146,8 +145,7 @@ async fn left(client: &Client, phase: &str, count: u32) -> Left {
     }
     left.waits_for.sort();
     left.waits_for.dedup();
-    // Samples keys only if the nodes count no tombstones or a node is silent. Otherwise the sample would only take
-    // time.
+    // Sample keys only if the nodes count no tombstones or a node is silent. Otherwise it would only waste time.
     if left.counted == 0 || left.silent > 0 {
         for number in (0..count).step_by((count / SAMPLE).max(1) as usize) {
             let ring = client.ring(BUCKET, key(phase, number).as_bytes()).await;
@@ -160,7 +158,7 @@ async fn left(client: &Client, phase: &str, count: u32) -> Left {
 }
 
 impl Figures {
-    /// Returns what the scenario has come to. A tombstone that is removed too early lets a deleted value come back.
+    /// Returns the scenario's verdict. A tombstone that is removed too early lets a deleted value come back.
     fn verdict(&self) -> Verdict {
         let name = format!("node-{DOWN}");
         let stayed = self.down_tombstones > 0 && self.down_held > 0 && self.waits_for.contains(&name);

@@ -1,10 +1,10 @@
-//! The scenario "direct": what it saves if clients know the homes of a key (the paper, 6.4 and table 2).
+//! The "direct" scenario measures the benefit of clients that know the homes of a key (section 6.4 and table 2 of the Dynamo paper).
 //!
-//! Two kinds of clients take turns of two seconds on the same cluster. Some ask the nodes one after the other, as a load
-//! balancer does, and a node that is no home passes the request on. The others know the ring and ask a home.
+//! Two kinds of clients alternate on the same cluster, for two seconds each. One kind uses all nodes round-robin, as a load balancer does,
+//! and a node that is not a home forwards the request. The other kind knows the ring and contacts a home.
 //!
-//! A message between two nodes takes one to three milliseconds longer than on this machine. Otherwise a hop would cost
-//! next to nothing. Writes are buffered, since nine nodes that sync one disk would hide the difference.
+//! Messages between nodes are delayed by one to three milliseconds, because on one machine a hop would cost next to nothing. Writes are
+//! buffered, since nine nodes syncing one disk would hide the difference.
 
 use super::proxy::Link;
 use super::test_cluster::TestCluster;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::time::{interval, sleep};
 
-/// How long the requests of one kind of client took.
+/// The measurements of one kind of client.
 #[derive(Default)]
 struct Figures {
     /// The latencies of reads and of writes, in microseconds.
@@ -41,7 +41,7 @@ pub(super) async fn direct(cluster: &mut TestCluster, as_json: bool) -> Result<G
     for turn in 0..=TURNS {
         for (client, figures) in [&balanced, &direct].into_iter().zip(&mut figures) {
             let of_turn = work(cluster, client, turn).await?;
-            // In the first turn the keys come to be, and the clients learn the ring.
+            // The first turn is a warm-up: it creates the keys, and the clients learn the ring.
             if turn > 0 {
                 figures.add(of_turn);
             }
@@ -51,7 +51,7 @@ pub(super) async fn direct(cluster: &mut TestCluster, as_json: bool) -> Result<G
     tell(&figures, as_json)
 }
 
-/// Has clients send requests at a steady pace for the length of a turn.
+/// Runs clients at a steady rate for one turn.
 async fn work(cluster: &TestCluster, client: &Client, turn: u32) -> Result<Figures, Failure> {
     let (told, stop) = (Rc::new(RefCell::new(Figures::default())), Rc::new(Cell::new(false)));
     let processes = cluster.processes();

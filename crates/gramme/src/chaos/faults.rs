@@ -14,10 +14,10 @@ use tokio::time::sleep;
 pub(super) enum Fault {
     /// Kill a node (SIGKILL) and start it again
     Kill,
-    /// Freeze a node (SIGSTOP), then let it go on
+    /// Freeze a node (SIGSTOP), then resume it
     Stop,
-    /// Cut links: all links of a node, only its incoming or only its outgoing ones, or the link between two nodes that
-    /// a third still reaches
+    /// Partition the network: all links of a node, only its incoming or only its outgoing ones, or the link between two nodes that a third
+    /// still reaches
     Cut,
     /// Make all links of one node slow
     Slow,
@@ -133,7 +133,7 @@ impl Plan {
         usual.max(age.unwrap_or_default())
     }
 
-    /// Makes the fault happen, and ends it. Returns how long a restarted node took until it served.
+    /// Injects the fault, and ends it. Returns how long a restarted node took until it served requests.
     pub(super) async fn inflict(
         &self,
         cluster: &mut TestCluster,
@@ -175,5 +175,5 @@ impl Plan {
     }
 }
 
-/// The delay of a slow link (C8).
+/// The delay of a slow link.
 const SLOW: Duration = Duration::from_millis(300);

@@ -1,5 +1,5 @@
-//! Two kinds of clients. Some read and write their own keys at a steady pace while something else happens, and measure
-//! how long their requests take. The others send one request for each of many keys, as fast as they can.
+//! Two kinds of clients for the scenarios. Foreground clients read and write their own keys at a steady rate during a scenario, and measure
+//! their latency. Bulk clients send one request for each of many keys, as fast as they can.
 
 use crate::support::failure::Failure;
 use gramme_client::{Client, Options};
@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::time::interval;
 
-/// How long the requests of the steady clients took in one phase, in microseconds, ascending.
+/// The latencies of the foreground clients in one phase, in microseconds, sorted.
 #[derive(Default)]
 pub(super) struct Took(Vec<u32>);
 
@@ -22,7 +22,7 @@ impl Took {
         Took(all)
     }
 
-    /// Returns the time within which this percentage of the requests was served, in microseconds.
+    /// Returns a percentile, in microseconds.
     pub(super) fn at(&self, per_cent: usize) -> u32 {
         self.0.get(self.0.len() * per_cent / 100).copied().unwrap_or_default()
     }
@@ -48,8 +48,7 @@ impl Foreground {
                     turn += 1;
                     let key = format!("foreground-{number}-{}", turn / 2 % KEYS);
                     let begun = Instant::now();
-                    // A failed request counts with the time that it took. The rounds judge failures, not these
-                    // figures.
+                    // A failed request counts with the time that it took. Failures are checked by the rounds, not here.
                     if turn.is_multiple_of(2) {
                         drop(client.put(BUCKET, key.as_bytes(), turn.to_string()).await);
                     } else {
@@ -62,7 +61,7 @@ impl Foreground {
         Ok(foreground)
     }
 
-    /// Returns how long the requests took since the last call.
+    /// Returns the latencies since the last call.
     pub(super) fn take(&self) -> Took {
         Took::of(self.took.take())
     }
@@ -73,7 +72,7 @@ impl Foreground {
     }
 }
 
-/// Calls `serve` for each key, many at a time, as fast as the nodes answer. Returns how many calls failed.
+/// Calls `serve` for each key, concurrently and as fast as the nodes respond. Returns how many calls failed.
 pub(super) async fn each_key(
     urls: &[String],
     keys: u32,

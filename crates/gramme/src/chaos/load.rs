@@ -1,5 +1,5 @@
-//! The clients of a run. Several work at once, and each sends one request after another, to a few hot keys and many
-//! cold ones, with and without contexts. Each notes only what the answers show and say.
+//! The clients of a run. Several work concurrently, and each sends one request after another, to a few hot keys and many cold ones, with
+//! and without contexts. Each records only what it can learn from the responses.
 //!
 //! A value is text: the name of its write, followed by the entries of a growing map if the key holds one.
 
@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 /// How a client chooses a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
-    /// It always asks the same node first, and another one if that node fails or is silent.
+    /// It always tries the same node first, and another one if that node fails or is silent.
     Loyal,
-    /// It asks all nodes in turn.
+    /// It uses all nodes round-robin.
     Roaming,
 }
 
@@ -31,7 +31,7 @@ impl Class {
     }
 }
 
-/// What one client did and heard in one round.
+/// One client's requests and their results in one round.
 #[derive(Debug)]
 pub(super) struct Told {
     pub(super) class: Class,
@@ -67,7 +67,7 @@ impl Book {
         self.begun.elapsed().as_micros() as u64
     }
 
-    /// Makes the clients of a round end after their current request, or lets the clients of the next round begin.
+    /// Makes the clients of a round stop after their current request, or lets the clients of the next round begin.
     pub(super) fn set_stop(&self, stop: bool) {
         self.stop.set(stop);
     }
@@ -78,7 +78,7 @@ impl Book {
     }
 }
 
-/// The keys of one round. Each round has its own, so that it can be judged alone, and once more at the end.
+/// The keys of one round. Each round has its own, so that it can be checked alone, and once more at the end.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Keys {
     pub(super) round: u32,
@@ -122,8 +122,7 @@ pub(super) fn parse(value: &[u8]) -> Option<(Name, BTreeMap<u64, u64>)> {
     Some((name, words.map(entry).collect::<Option<_>>()?))
 }
 
-/// Returns the values that a read shows, in the form that the checkers need. A value that no client wrote gets the
-/// name 0.
+/// Returns the values in a read's response, in the form that the checkers need. A value that no client wrote gets the name 0.
 pub(super) fn left_of(got: &Got) -> Left {
     let mut left = Left::default();
     let mut add = |bytes: &[u8]| {
@@ -144,7 +143,7 @@ pub(super) fn left_of(got: &Got) -> Left {
     left
 }
 
-/// A client's context of a key, and the writes that it covers.
+/// A client's context for a key, and the writes that it covers.
 #[derive(Clone, Debug)]
 struct Held {
     token: ContextToken,
@@ -207,7 +206,7 @@ impl Worker {
                 tokio::time::sleep(Duration::from_millis(self.rng.below(8).into())).await;
             }
         }
-        // Also counts the time since the last served request, although the round ends before the next one.
+        // Also count the time since the last served request, although the round ends before the next one.
         self.notice_gap();
         self.told.into_inner()
     }
@@ -245,7 +244,7 @@ impl Worker {
         }
     }
 
-    /// Adds 1 to a number.
+    /// Increments a counter.
     async fn count(&mut self) {
         let key = self.keys.round * KEYS_PER_ROUND + COUNTERS + self.rng.below(COUNTERS_MAX);
         let mut counts = std::mem::take(&mut self.told.borrow_mut().counts);
@@ -255,7 +254,8 @@ impl Worker {
             self.served_at.set(self.book.now());
             self.told.borrow_mut().served += 1;
         } else {
-            // Nobody repeats an addition that may have counted, so its client waits for a silent home until the end.
+            // An increment that may have been applied is not retried, so its client waits for a silent home until the timeout. That wait
+            // does not count as a gap.
             self.served_at.set(self.served_at.get() + self.book.now() - begun);
         }
         self.told.borrow_mut().counts = counts;
@@ -435,7 +435,7 @@ impl Worker {
                 None
             }
             Err(_) => {
-                // The store refused the request, but it answered, so the time without an answer ends here.
+                // The store refused the request, but it did respond, so the gap ends here.
                 self.notice_gap();
                 self.served_at.set(now);
                 self.told.borrow_mut().refused += 1;
@@ -472,7 +472,7 @@ impl Rng {
     }
 }
 
-/// How long a value lives that expires.
+/// The TTL of values that expire.
 pub(super) const LIFE_SECONDS: u64 = 2;
 const GROWING: u32 = 4;
 const LAST: u32 = 4;
