@@ -1,4 +1,4 @@
-//! Clocks and seen clocks against the plainest oracle: a set of numbers.
+//! Tests clocks and seen clocks against the simplest model: a set of dots.
 
 use crate::common::{cases, clock_of, dot};
 use gramme_core::seen::SeenRow;
@@ -125,7 +125,7 @@ fn a_seen_row_put_back_from_the_store_is_the_row_that_it_was() {
     assert_eq!(back, seen);
 }
 
-/// Every third number, and then a run over some of them: joins add few runs one by one, and sort many.
+/// Every third number, plus a range over some of them. This covers both kinds of join: few ranges are inserted one by one, many are sorted.
 #[test]
 fn long_clocks_join_to_what_their_runs_add_up_to() {
     let every_third =
@@ -144,8 +144,8 @@ fn long_clocks_join_to_what_their_runs_add_up_to() {
     }
 }
 
-/// Two peers that have seen every other write each. A join that adds run by run moves all later runs each time, and
-/// needs many seconds for these.
+/// Two peers have each seen every other write. A join that inserts range by range shifts all later ranges each time, and would take many
+/// seconds here.
 #[test]
 fn a_peer_with_very_many_holes_costs_no_more_than_reading_its_clock() {
     const HOLES: u64 = 1 << 17;

@@ -1,5 +1,5 @@
-//! How incarnations end: which sets may become final, which writes are void, and that no two sets are
-//! accepted by all (`docs/protocol.md#holes-after-a-crash`).
+//! Tests of closing incarnations: which sets may become final, which writes are void, and that all nodes never accept two different sets
+//! (`docs/protocol.md#holes-after-a-crash`).
 
 use crate::common::{dot, sibling};
 use gramme_core::closed::{Closed, agreed, bases, holds_back, read_closed, union, write_closed};

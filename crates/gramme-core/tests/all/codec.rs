@@ -1,4 +1,4 @@
-//! Values to bytes and back: what we wrote reads as it was, and everything else is refused.
+//! Tests of the record codec: valid records round-trip, and everything else is refused.
 
 use crate::common::{cases, clock_of, dot, sibling};
 use bytes::Bytes;
@@ -68,7 +68,7 @@ fn records() -> impl Strategy<Value = Record> {
     })
 }
 
-/// A body with the checksum that makes a decoder look at it.
+/// Appends a valid checksum, so that the decoder parses the body.
 fn sealed(mut body: Vec<u8>) -> Bytes {
     let sum = checksum32(&body);
     body.extend_from_slice(&sum.to_le_bytes());
@@ -116,8 +116,7 @@ proptest! {
         }
     }
 
-    /// Sound records with a few bytes replaced and the checksum made right again: what a release with a bug,
-    /// and no bit flip, would write.
+    /// Valid records with a few bytes replaced and the checksum recomputed: what a buggy release would write, as opposed to a bit flip.
     #[test]
     fn nearly_sound_records_are_read_or_refused_but_never_panic(
         record in records(),
@@ -226,11 +225,11 @@ fn what_cannot_be_a_record_is_refused_though_its_checksum_is_right() {
 
     let many =
         |n: usize| Sibling { meta: vec![(Bytes::new(), Bytes::new()); n], ..sibling(dot(1, 1), 1, "v") };
-    // A number or a collection has entries of its own beside what a client may give.
+    // Counters, collections and HyperLogLogs each add an entry to the client's metadata.
     assert!(decode_record(&encode_record(&sound(many(META_ENTRIES_MAX + 3)))).is_ok());
     refused(body(&sound(many(META_ENTRIES_MAX + 4))), "more metadata than allowed");
 
-    // One sibling, of event (1, 1), and a clock that does not hold it, holds an empty run, or overflows.
+    // One sibling, with dot (1, 1), and a clock that does not cover it, has an empty interval, or overflows.
     let one_sibling = body(&plain)[11..].to_vec();
     for (lo, len, why) in [
         (7, 1, "a sibling outside its clock"),
@@ -259,7 +258,7 @@ fn what_is_wrong_is_said_in_a_sentence() {
 
 #[test]
 fn siblings_out_of_order_or_twice_are_refused() {
-    // A joined record finds siblings by their order; one dot twice would be two writes of one name.
+    // Joins rely on the order of siblings, and a repeated dot would mean two writes with one id.
     let bytes_of = |s: &Sibling| {
         let alone = encode_record(&Record::new().put(&Context::blind(), s.clone()));
         alone[13..alone.len() - 5].to_vec()

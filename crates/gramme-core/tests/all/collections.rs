@@ -1,4 +1,4 @@
-//! Hashes and sets that several nodes change at the same time. `gramme-sim walk --sets` tries what nobody thought of.
+//! Tests of concurrent changes to hashes and sets. `gramme-sim walk --sets` covers random histories.
 
 use crate::common::{dot, with_content};
 use bytes::Bytes;
@@ -62,7 +62,7 @@ fn text(text: &str) -> Bytes {
     Bytes::from(text.to_owned())
 }
 
-/// Lets two homes tell each other what they have, and returns what both then show.
+/// Merges two homes' records, and returns what readers then see at both.
 fn meet(one: &mut Home, other: &mut Home) -> String {
     one.record = one.record.join(&other.record);
     other.record = one.record.clone();
@@ -88,7 +88,7 @@ fn both_sides_of_a_cut_change_one_hash() {
     assert_eq!(meet(&mut one, &mut other), "city=Oslo visits=1", "the last value of a field shows");
 }
 
-/// At first an element had only its newest version. Then this removal, which had not seen the other one, took both.
+/// If an element kept only its newest version, this removal would also take the version that it has not seen.
 #[test]
 fn a_removal_takes_only_what_it_has_seen() {
     let (mut one, mut other, mut third) = (Home::new(1), Home::new(2), Home::new(3));
@@ -129,7 +129,7 @@ fn a_hash_has_one_time_to_live_and_one_kind() {
     one.write(None, add).expect("any value may be replaced, and any time to live changed");
 }
 
-/// A sum contains its past. So each home changes only what it has added itself.
+/// A sum includes its history, so each home changes only its own increments.
 #[test]
 fn numbers_in_a_hash_add_up_on_both_sides_of_a_cut() {
     let (mut one, mut other) = (Home::new(1), Home::new(2));
@@ -198,7 +198,7 @@ fn a_fallback_that_has_handed_over_its_hint_claims_no_more_than_its_next_write()
     assert_eq!(home.shown(), "book=red hat=grey", "and what was removed stays so");
 }
 
-/// Each member of a large collection once kept the 16 KiB alive in which its command had arrived.
+/// Otherwise each member of a large collection would keep alive the 16 KiB buffer in which its command arrived.
 #[test]
 fn an_element_does_not_keep_the_buffer_of_its_request() {
     let (mut home, buffer) = (Home::new(1), Bytes::from(b"HSET hash name ann".to_vec()));

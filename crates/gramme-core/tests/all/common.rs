@@ -1,4 +1,4 @@
-//! The words that the tests of versions share: short ways to say "a put of this at that replica".
+//! Shared fixtures for the versioning tests: dots, siblings, and a model replica.
 #![allow(dead_code, unreachable_pub)]
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ pub fn clock_of(dot: Dot) -> Clock {
     clock
 }
 
-/// A value written as `request` at `dot`, at a millisecond that follows from the dot.
+/// A value with this dot and request id. Its stamp is derived from the dot.
 pub fn sibling(dot: Dot, request: u128, value: &str) -> Sibling {
     with_content(dot, request, Content::Value(Bytes::copy_from_slice(value.as_bytes())))
 }
@@ -43,7 +43,7 @@ pub fn with_content(dot: Dot, request: u128, content: Content) -> Sibling {
     }
 }
 
-/// A replica's life as far as one key sees it: its record, its incarnation, its counter.
+/// A model of one key's replica: its record, incarnation and dot counter.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
     pub record: Record,
@@ -56,19 +56,19 @@ impl Replica {
         Replica { record: Record::new(), incarnation, n: 0 }
     }
 
-    /// Coordinates a put of `value`; gives what the client is answered.
+    /// Coordinates a put of `value`, and returns the context that the client receives.
     pub fn put(&mut self, context: &Context, value: &str) -> Context {
         let request = u128::from(self.incarnation) << 64 | u128::from(self.n + 1);
         self.put_as(context, request, value)
     }
 
-    /// The same, under a request id of the client's.
+    /// The same, with a request id chosen by the client.
     pub fn put_as(&mut self, context: &Context, request: u128, value: &str) -> Context {
         self.n += 1;
         self.take(context, sibling(dot(self.incarnation, self.n), request, value))
     }
 
-    /// Coordinates a put whose client was shown nothing and that overwrites what is here.
+    /// Coordinates a put whose client has read nothing, and which overwrites the local record.
     pub fn put_over_found(&mut self, request: u128, value: &str) {
         self.n += 1;
         let sibling = sibling(dot(self.incarnation, self.n), request, value);
@@ -88,7 +88,7 @@ impl Replica {
         answer
     }
 
-    /// Merges a record that arrives, minding the tripwire as a replica does: amnesia costs the incarnation.
+    /// Merges an incoming record. Like a real replica it checks the tripwire, and starts a new incarnation if it has lost data.
     pub fn receive(&mut self, record: &Record) {
         if self.record.remembers_less_than(record, Incarnation(self.incarnation)) {
             self.restart();
@@ -96,13 +96,13 @@ impl Replica {
         self.record = self.record.join(record);
     }
 
-    /// A new life over whatever is still there.
+    /// Starts a new incarnation, keeping the record.
     pub fn restart(&mut self) {
         self.incarnation += 1000;
         self.n = 0;
     }
 
-    /// The key's record is gone, and the replica does not know.
+    /// Silently loses the key's record.
     pub fn forget(&mut self) -> Record {
         std::mem::take(&mut self.record)
     }
@@ -128,7 +128,7 @@ pub fn values(record: &Record) -> Vec<String> {
     values
 }
 
-/// A record with everything that any of these knows.
+/// Joins all these records.
 pub fn joined<'a>(records: impl IntoIterator<Item = &'a Record>) -> Record {
     records.into_iter().fold(Record::new(), |all, record| all.join(record))
 }
@@ -137,7 +137,7 @@ pub fn key(name: &str) -> Key {
     Key::new("carts", name.as_bytes()).expect("a test's key is valid")
 }
 
-/// So many cases of a property, or as many as PROPTEST_CASES asks for.
+/// Runs `default` cases of a property, unless PROPTEST_CASES is set.
 pub fn cases(default: u32) -> proptest::test_runner::Config {
     let asked = std::env::var("PROPTEST_CASES").ok().and_then(|n| n.parse().ok());
     proptest::test_runner::Config::with_cases(asked.unwrap_or(default))

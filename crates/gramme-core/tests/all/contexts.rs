@@ -1,5 +1,5 @@
-//! Contexts that clients hold. Anything but a sound token of this key and cluster is refused. It is never
-//! taken for "nothing seen", which would turn an update into a blind write.
+//! Tests of context tokens. Anything but a valid token for this key and cluster is refused. It is never treated as empty, which would turn
+//! an update into a blind write.
 
 use crate::common::{Replica, cases, dot, key, sibling, values};
 use base64::Engine as _;
@@ -100,8 +100,8 @@ fn every_refusal_says_what_to_do() {
 
 #[test]
 fn a_clock_of_many_lives_still_gives_a_context_that_is_taken_back() {
-    // Every rolling restart gives each home a new life. A key that was written in hundreds of them must stay
-    // writable by who has read it.
+    // Every rolling restart gives each home a new incarnation. A key that was written under hundreds of them must stay writable by a client
+    // that has read it.
     let mut home = Replica::new(1);
     home.put(&Context::blind(), "0");
     for life in 0..400 {
@@ -174,7 +174,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_under_the_right_signature_are_a_context_or_refused(body in proptest::collection::vec(any::<u8>(), 0..120)) {
-        // Signed garbage, as a release with a bug might send: an answer, no panic, no large allocation.
+        // Signed garbage, as a buggy release might send, must cause no panic and no large allocation.
         use core::hash::Hasher;
         let mut signed = vec![1];
         signed.extend_from_slice(&body);

@@ -1,5 +1,4 @@
-//! Numbers to which several nodes add at the same time (`docs/protocol.md#counters`). `gramme-sim walk --counts` tries what
-//! nobody thought of.
+//! Tests of concurrent increments of counters (`docs/protocol.md#counters`). `gramme-sim walk --counts` covers random histories.
 
 use crate::common::{dot, with_content};
 use gramme_core::collection::{self, Edits, Kind};
@@ -63,7 +62,7 @@ impl Home {
     }
 }
 
-/// Lets two homes tell each other what they have, and returns what both then show.
+/// Merges two homes' records, and returns what readers then see at both.
 fn meet(one: &mut Home, other: &mut Home) -> Option<String> {
     one.record = one.record.join(&other.record);
     other.record = one.record.clone();
@@ -109,8 +108,8 @@ fn a_set_or_del_replaces_what_it_has_seen() {
     assert_eq!(no, Err(NoSum::NoInteger));
 }
 
-/// A limiter counts with INCR, and sets the time to live after the first one. If an addition beside it took that away, the
-/// limiter would refuse its client for ever.
+/// A rate limiter counts with INCR, and sets the TTL after the first increment. If a concurrent increment removed the TTL, the limiter
+/// would refuse its client forever.
 #[test]
 fn a_number_keeps_its_time_to_live_beside_an_addition() {
     let (mut one, mut other) = homes();
@@ -175,7 +174,7 @@ fn sums_end_where_64_bits_do() {
     );
 }
 
-/// A client that gets no answer sends its addition again, perhaps to another node.
+/// A client that gets no reply retries its increment, perhaps at another node.
 #[test]
 fn a_named_addition_counts_once_wherever_it_is_sent() {
     let (mut one, mut other) = homes();
@@ -203,7 +202,7 @@ fn a_named_addition_counts_once_wherever_it_is_sent() {
     assert!(one.record.content_bytes() < 1000, "{}", one.record.content_bytes());
 }
 
-/// Each SET once left a run behind until all homes had seen it, so a busy limiter was refused after 256 of them.
+/// If each SET left a run behind until all homes had seen it, a busy rate limiter would be refused after 256 of them.
 #[test]
 fn a_number_that_is_set_again_and_again_stays_small() {
     let (mut one, mut other) = homes();
@@ -220,7 +219,7 @@ fn a_number_that_is_set_again_and_again_stays_small() {
     );
 }
 
-/// The sibling of the addition has no time to live, and once showed when the time of the other was over.
+/// The increment's sibling has no TTL, and must not become visible when the other sibling expires.
 #[test]
 fn a_counter_expires_whichever_sibling_has_the_time_to_live() {
     for (expiring, adding) in [(1, 2), (2, 1)] {
@@ -240,7 +239,7 @@ fn a_counter_expires_whichever_sibling_has_the_time_to_live() {
     }
 }
 
-/// The tombstone of an expired value gives up the additions, but still says which of them a SET had replaced.
+/// The tombstone of an expired value drops the increments, but still records which of them a SET had replaced.
 #[test]
 fn additions_that_a_set_replaced_stay_replaced_after_it_has_expired() {
     let (mut one, mut other) = homes();

@@ -1,4 +1,4 @@
-//! Damaged bytes: each decoder of the core refuses them, or reads something that it can write and read again.
+//! Fuzzes core's decoders with corrupted bytes: each must refuse them, or return a value that round-trips.
 
 use crate::common::{Replica, dot, key, sibling};
 use bytes::Bytes;
@@ -40,7 +40,7 @@ fn sealed(valid: &[Vec<u8>]) -> Samples<'_> {
     Samples { reseal, ..plain(valid) }
 }
 
-/// Makes the checksum at the end of the bytes true.
+/// Recomputes the checksum at the end of the bytes.
 fn reseal(bytes: &mut [u8]) {
     if let Some(body) = bytes.len().checked_sub(4) {
         let sum = checksum32(&bytes[..body]).to_le_bytes();
@@ -54,7 +54,7 @@ fn written(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
     w.into_vec()
 }
 
-/// Damages what `write` writes. What `read` takes must come back when it is written again; `used` then uses it.
+/// Corrupts the samples. Whatever `read` accepts must round-trip through `write`, and is then passed to `exercise`.
 fn damage<T: Debug + PartialEq>(
     samples: &Samples<'_>,
     read: impl Fn(&[u8]) -> Result<T, BadBytes>,
@@ -69,7 +69,7 @@ fn damage<T: Debug + PartialEq>(
     });
 }
 
-/// Records as replicas have them: with siblings, runs and overwritten writes.
+/// Realistic records, with siblings, several intervals and overwritten writes.
 fn records() -> Vec<Record> {
     let mut records = vec![decode_record(&golden("record_v3.bin").into()).expect("the committed record")];
     let mut replicas = [1, 2, 3].map(Replica::new);
@@ -98,7 +98,7 @@ fn damaged_records() {
             assert_eq!(&reread_record(&encode_record(record)), record);
             let other = &all[record.siblings().len() % all.len()];
             let mut joined = record.join(other);
-            // Damage may give two writes one name. Each side then keeps its own.
+            // Corruption may give two writes the same dot. Each side then keeps its own.
             let back = other.join(record);
             assert_eq!((&joined.clock, joined.tag()), (&back.clock, back.tag()), "joins commute");
             assert!(joined.clock.contains(&record.clock) && joined.clock.contains(&other.clock));
@@ -156,7 +156,7 @@ fn damaged_layouts_and_changes_of_them() {
         let last = PartitionId(layout.partitions() as u16 - 1);
         assert_eq!(layout.homes(last).len() + layout.fallbacks(last).len(), layout.members().len());
     });
-    // Plans may take more memory than the small input that asks for them.
+    // A plan may take more memory than its small input.
     let unlimited = Samples { reseal: sealed(&staged).reseal, ..Samples::of(&staged) };
     damage(&unlimited, Staged::decode, Staged::encode, |staged| _ = plan(&first, staged));
     let unlimited = Samples { valid: &layouts, ..unlimited };
@@ -251,7 +251,7 @@ fn damaged_seen_clocks() {
     );
 }
 
-/// An entry of each kind, as nodes tell it to each other.
+/// One gossip entry of each kind.
 fn entries() -> Vec<(Name, Entry)> {
     let fact =
         NodeFact { name: "ada".into(), address: "a:1".into(), zone: "z".into(), ..NodeFact::default() };

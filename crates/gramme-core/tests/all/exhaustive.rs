@@ -3,8 +3,9 @@
 //! At the end the homes pull from each other and from the fallback. Then the key must show exactly the values
 //! that no write had overwritten.
 //!
-//! The bound is [`WRITES_MAX`] writes and [`EVENTS`] events; `GRAMME_EXPLORE_EVENTS=8 cargo test --release -p
-//! gramme-core --test all exhaustive` goes deeper. Crashes, closes and lost disks are the walk's.
+//! The bound is [`WRITES_MAX`] writes and [`EVENTS`] events;
+//! `GRAMME_EXPLORE_EVENTS=8 cargo test --release -p gramme-core --test all exhaustive` goes deeper. The walk covers crashes, closing and
+//! lost disks.
 #![allow(clippy::expect_used)] // a test's expectation is its assertion
 #![allow(
     clippy::disallowed_types,
@@ -46,7 +47,7 @@ struct Write {
 struct State {
     nodes: [Node; 3],
     writes: Vec<Write>,
-    /// Everything that was ever sent: to whom, what, and how far its sender was.
+    /// Every message ever sent: its receiver, its record, and its sender's frontier.
     sent: Vec<(usize, Record, Frontier)>,
 }
 
@@ -171,7 +172,7 @@ impl State {
         }
     }
 
-    /// What the homes show once they have pulled everything, against what nobody had overwritten.
+    /// Checks that once the homes have pulled everything, they hold exactly the values that no write overwrote.
     fn check(&self) -> Result<(), String> {
         let mut end = self.clone();
         for _ in 0..2 {
@@ -190,7 +191,7 @@ impl State {
                 return Err(format!("home {at} shows {shown:?}, but {wanted:?} is what nobody overwrote"));
             }
         }
-        // A read of a home and of a hint store that was not drained shows no more.
+        // A read of a home and an undrained hint store must return nothing more.
         let none = Frontier::none();
         for at in HOMES {
             let home = Reply { record: &end.nodes[at].record, frontier: &end.nodes[at].frontier };

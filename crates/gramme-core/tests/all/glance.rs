@@ -1,5 +1,4 @@
-//! What one sees of a record without decoding it is what a decoder sees, and a record that replaces another one is what a
-//! join of both would leave.
+//! Tests that peeking at a record agrees with decoding it, and that a record that replaces another equals the join of both.
 
 use crate::common::{Replica, cases, dot};
 use gramme_core::codec::{Glance, decode_record, encode_record, glance_at_whole, mark_of};
@@ -10,7 +9,7 @@ use proptest::prelude::*;
 /// One step in the life of a key that has two homes.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A put at this home, by a client that has read it or has not, or that knows nothing and replaces what is found.
+    /// A put at this home, and whether its client has read the key first.
     Put(usize, bool),
     PutOverFound(usize),
     Delete(usize),
@@ -84,7 +83,7 @@ proptest! {
     fn a_record_that_replaces_another_is_what_their_join_would_leave(steps in steps()) {
         let all: Vec<Record> = lived(&steps);
         for before in &all {
-            // What a coordinator makes of this very record, under an incarnation that nobody else has.
+            // Overwrite this record under an incarnation that no other node uses.
             let mut home = Replica { record: before.clone(), incarnation: 77, n: 9 };
             home.put_over_found(1 << 70, "next");
             let (old, new) = (encode_record(before), encode_record(&home.record));

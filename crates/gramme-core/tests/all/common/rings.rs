@@ -1,4 +1,4 @@
-//! Clusters to lay out, and what every layout owes.
+//! Generates clusters, and checks the invariants of their layouts.
 #![allow(dead_code, unreachable_pub)]
 
 use gramme_core::limits::N_MAX;
@@ -60,9 +60,8 @@ pub fn assert_laws(layout: &Layout) {
     }
 }
 
-/// The oracle of shares: the level of water at which the cluster holds all copies, found by bisection. A
-/// zone takes at most one copy of each partition while there are N zones; with fewer, it takes at least one
-/// and each member at most one.
+/// A reference implementation of fair shares: water-filling by bisection, until the cluster holds all replicas. With at least N zones, a
+/// zone takes at most one replica of each partition; with fewer, it takes at least one, and each member at most one.
 pub fn fair_shares(members: &[Member], n: usize, q: usize) -> BTreeMap<NodeId, f64> {
     let (q, total) = (q as f64, (n * q) as f64);
     let mut zones: BTreeMap<&str, Vec<&Member>> = BTreeMap::new();
