@@ -36,21 +36,21 @@ pub(crate) struct Cluster {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Make a cluster: its id, its secret, its members and what each stores
+    /// Create a cluster: its id, its secret, its members and what each stores
     Init(Init),
-    /// Make and renew the certificates of nodes, and show when they end
+    /// Create and renew the certificates of nodes, and show when they expire
     Cert(Cert),
     /// Show what is in a cluster file
     Show(Show),
-    /// Stage that a node joins
+    /// Stage adding a node
     Join(Join),
-    /// Stage that a member hands over its data and leaves
+    /// Stage removing a member, which hands over its data first
     Leave(Leave),
-    /// Stage that a new node replaces a member
+    /// Stage replacing a member with a new node
     Replace(Replace),
-    /// Stage another weight for a member
+    /// Stage a new weight for a member
     Weight(Weight),
-    /// Stage another zone for a member
+    /// Stage a new zone for a member
     Zone(Zone),
     /// Remove all staged changes
     Clear(Clear),
@@ -58,11 +58,11 @@ enum Action {
     Plan(Plan),
     /// Commit the plan with this hash
     Commit(Commit),
-    /// Return to the layout that nodes read from, whatever change is under way
+    /// Abort the change in progress, and return to the layout that nodes read from
     Abort(Abort),
     /// Show all layouts so far
     History(History),
-    /// Commit although a majority of the members is lost for good
+    /// Commit although a majority of the members is permanently lost
     ForceCommit(ForceCommit),
     /// Show which release each node runs, and let the cluster use the newest formats
     Upgrade(Upgrade),

@@ -1,7 +1,7 @@
-//! The network between the nodes of a run. Each node is reached through a port of this process, which can cut any two
-//! nodes apart, in one direction or both, without special rights on the machine.
+//! A fault proxy for the network between the nodes of a run. Each node is reached through a port of this process, which can partition any
+//! two nodes, in one direction or both, without special permissions on the machine.
 //!
-//! A cut behaves as in a real network: bytes stop, neither side gets an error, and sent bytes wait until the cut ends.
+//! A network partition behaves as in a real network: bytes stop flowing, neither side gets an error, and sent bytes wait until it ends.
 //! Only a refused link breaks connections.
 //!
 //! Invariant: the proxy delivers the bytes of a connection in order, and drops none while the connection is open.
@@ -27,7 +27,7 @@ pub(super) enum Link {
     Open,
     /// It holds them back.
     Held,
-    /// It delivers them later, by this time.
+    /// It delays them by this time.
     Late(Duration),
     /// It breaks the connections, and closes new ones at once.
     Refused,
@@ -45,7 +45,7 @@ impl Network {
         Network { links: watch::channel(Links::new()).0 }
     }
 
-    /// Listens at `listens`, and passes connections on to `behind`, where the node itself listens.
+    /// Listens at `address`, and forwards connections to `upstream`, where the node itself listens.
     pub(super) async fn stand_in(
         &self,
         node: usize,
@@ -77,7 +77,7 @@ impl Network {
     }
 }
 
-/// Carries one connection. Its first frame shows which node opened it; with TLS the proxy could not read that frame.
+/// Proxies one connection. Its first frame shows which node opened it; with TLS the proxy could not read that frame.
 async fn carry(
     mut dialer: TcpStream,
     to: usize,
@@ -91,7 +91,7 @@ async fn carry(
         match FrameReader::with_max(HELLO_BYTES_MAX).next(&mut copy) {
             Ok(Some(frame)) => {
                 let hello = Hello::overheard(&frame).map_err(std::io::Error::other)?;
-                let stranger = || std::io::Error::other("a stranger");
+                let stranger = || std::io::Error::other("an unknown node");
                 break *members.get(&hello.node).ok_or_else(stranger)?;
             }
             Ok(None) if dialer.read_buf(&mut said).await? > 0 => {}
@@ -118,8 +118,7 @@ fn link(links: &watch::Receiver<Links>, from: usize, to: usize) -> Link {
     links.borrow().get(&(from, to)).copied().unwrap_or_default()
 }
 
-/// Carries bytes in one direction. It reads on while few chunks are on their way, so that a delay does not reduce the
-/// throughput.
+/// Forwards bytes in one direction. It keeps reading while few chunks are in flight, so that a delay does not reduce the throughput.
 async fn pump(
     mut reader: OwnedReadHalf,
     mut writer: OwnedWriteHalf,

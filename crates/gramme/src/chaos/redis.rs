@@ -1,8 +1,8 @@
-//! The workload `redis`: concurrent Redis clients transfer money, take locks and work on queues, at all nodes at once.
+//! The `redis` workload: concurrent Redis clients transfer money, take locks and work on queues, at all nodes at once.
 //!
-//! A run is a series of phases, each on keys of its own. While all nodes can reach each other, also during a ring change,
-//! one Redis must have been able to give the same replies. A phase with a fault is checked by the weaker rules that hold
-//! then, and is followed by a healthy phase.
+//! A run is a series of phases, each with its own keys. While all nodes can reach each other, even during a ring change, the replies must
+//! be ones that a single Redis could have given. A phase with a fault is checked against the weaker rules that hold then, and is followed
+//! by a healthy phase.
 
 mod clients;
 mod report;
@@ -71,7 +71,7 @@ pub(super) async fn with_ring_changes(cluster: &mut TestCluster, options: &Chaos
     run.report.print(cluster.dead(), options.json)
 }
 
-/// Runs one healthy phase at servers that somebody else has started.
+/// Runs one healthy phase against servers that are already running.
 pub(super) async fn at_servers(addresses: &[String], options: &Chaos) -> Result<Grade, Failure> {
     for address in addresses {
         clients::ping(address).await?;
@@ -112,7 +112,7 @@ impl Run<'_> {
         self.check(phase, history, |history| check_strict(history, CLOCK_ERROR_US)).await
     }
 
-    /// Runs a checker on another thread, because this one carries the messages between the nodes.
+    /// Runs a checker on another thread, because this one runs the proxy between the nodes.
     async fn check(
         &mut self,
         mut phase: Phase,

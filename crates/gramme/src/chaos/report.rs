@@ -27,7 +27,7 @@ pub(super) struct Round {
     pub(super) differ: usize,
     pub(super) violations: Vec<Violation>,
     pub(super) died: Vec<String>,
-    /// How long each request took, in microseconds, ascending.
+    /// The latency of each request, in microseconds, sorted.
     pub(super) took: Vec<u32>,
     /// The change of the ring, if the round made one.
     pub(super) changed: Option<Changed>,
@@ -40,7 +40,7 @@ pub(super) struct Changed {
     pub(super) moved: u64,
     /// The number of layouts through which the change went.
     pub(super) layouts: usize,
-    /// The time from the commit until all nodes read by the last layout.
+    /// The time from the commit until all nodes read from the last layout.
     pub(super) took: Duration,
     /// The nodes that were killed in the middle of a transfer.
     pub(super) killed: Vec<String>,
@@ -78,7 +78,7 @@ impl Round {
         self.took.sort_unstable();
     }
 
-    /// Adds how and when the cluster became whole.
+    /// Records how and when the cluster converged.
     pub(super) fn settled(&mut self, settled: &Settled) {
         self.whole_in = settled.whole;
         self.healthy_in = settled.healthy;
@@ -99,7 +99,7 @@ impl Round {
         Duration::from_micros(self.took.get(at).copied().unwrap_or_default().into())
     }
 
-    /// Returns what the round has come to.
+    /// Returns the round's verdict.
     pub(super) fn verdict(&self) -> Verdict {
         let mut verdict = Verdict::default();
         for (count, one, many) in [
@@ -224,7 +224,7 @@ fn total(rounds: &[Round], last: Vec<Violation>) -> Round {
     total
 }
 
-/// Prints the report. Returns how well the run went.
+/// Prints the report, and returns the grade of the run.
 pub(super) fn print(rounds: &[Round], last: Vec<Violation>, as_json: bool) -> Result<Grade, Failure> {
     let total = total(rounds, last);
     let verdict = Verdict::over(total.verdict(), &rounds.iter().map(Round::verdict).collect::<Vec<_>>());

@@ -1,10 +1,9 @@
-//! The scenario "ring": new nodes join, and then as many of the first nodes leave, while clients read, write and
-//! delete. In the middle of each transfer a node is killed and restarted. No data may be lost or come back, and no
-//! request may fail for a client that tries a second node.
+//! The "ring" scenario: new nodes join, and then as many of the original nodes leave, while clients read, write and delete. In the middle
+//! of each transfer a node is killed and restarted. No data may be lost or come back, and no request may fail for a client that tries a
+//! second node.
 //!
-//! Growing and shrinking are one round each, with the same clients and checks as other rounds. The killed node is in
-//! turn one that receives partitions and one that hands them over. The nodes themselves report when data moves; no time
-//! is guessed.
+//! Growing and shrinking are one round each, with the same clients and checks as other rounds. The killed node alternates between one that
+//! receives partitions and one that hands them over. The timing comes from the nodes' own reports of their transfers.
 
 use super::Chaos;
 use super::report::{Changed, Round};
@@ -40,7 +39,7 @@ pub(super) enum Turn {
 }
 
 impl Turn {
-    /// Returns the two turns of the scenario, for a cluster of so many nodes.
+    /// Returns the two steps of the scenario, for a cluster of this many nodes.
     pub(super) fn grow_then_shrink(nodes: usize) -> [Turn; 2] {
         [Turn::Grow((nodes..nodes + COME).collect()), Turn::Shrink((0..COME).collect())]
     }
@@ -77,8 +76,8 @@ async fn round(
     run.settle(cluster, round, of_round).await
 }
 
-/// Stages and commits a change of the ring, kills nodes on the way if asked to, and waits for the end of the change. Then it stops
-/// the nodes that have left.
+/// Stages and commits a ring change, kills nodes during it if asked to, and waits until it has finished. Then it stops the nodes that have
+/// left.
 pub(super) async fn change(
     cluster: &mut TestCluster,
     options: &Chaos,
@@ -140,8 +139,8 @@ async fn stage(client: &Client, change: Json, until: Instant) -> Result<(), Fail
     }
 }
 
-/// Waits until data moves for a layout. Returns a node that receives data, or one that hands it over; none if all nodes
-/// read by the layout before such a moment was seen.
+/// Waits until data moves for a layout. Returns a node that is receiving data, or one that is handing it over. Returns `None` if all nodes
+/// read from the layout before a transfer was observed.
 async fn in_the_middle(
     cluster: &TestCluster,
     layout: Number,
@@ -161,7 +160,7 @@ async fn in_the_middle(
     Ok(found)
 }
 
-/// Returns the node that still receives the most partitions, or the one from which that node waits for the most.
+/// Returns the node that has the most partitions left to receive, or the source from which it still needs the most.
 fn node_of(cluster: &TestCluster, transfers: &[Json], fills: bool) -> Option<usize> {
     let filling = transfers.iter().max_by_key(|one| coming(one))?;
     if fills {

@@ -1,5 +1,5 @@
-//! A run of several rounds. Each round has its own clients. After a round, once all copies are equal again, checkers
-//! judge the answers that these clients got. At the end of the run they judge all rounds once more.
+//! A run of several rounds, each with its own clients. After a round, once all replicas have converged, the responses that these clients
+//! got are checked. At the end of the run, all rounds are checked once more.
 //!
 //! Each round has its own keys, so after a round only the cluster itself changes what is stored under them.
 
@@ -37,7 +37,7 @@ pub(super) struct Load {
     running: Vec<JoinHandle<Told>>,
 }
 
-/// What the clients of a round were told, and their keys.
+/// The keys of a round, and what its clients recorded.
 pub(super) struct OfRound {
     keys: Keys,
     history: History,
@@ -68,7 +68,7 @@ impl Run<'_> {
         Ok(Load { keys, book: self.book.clone(), running })
     }
 
-    /// Waits until the cluster has become whole by itself, and judges the round.
+    /// Waits until the cluster has converged by itself, and checks the round.
     pub(super) async fn settle(
         &mut self,
         cluster: &mut TestCluster,
@@ -83,7 +83,7 @@ impl Run<'_> {
         let ever: Vec<Key> = self.history.left.keys().copied().chain(all.iter().copied()).collect();
         let within = Duration::from_secs(self.options.settle_secs);
         round.settled(&settle::settle(cluster, &client, &ever, within).await);
-        // Nodes may differ a little in the time, and a late attempt at a write begins its value's life anew.
+        // Clocks may differ slightly, and a late retry of a write restarts its TTL.
         tokio::time::sleep(Duration::from_secs(2 * LIFE_SECONDS)).await;
         told.left = settle::read_all(&client, &all).await?;
         round.violations = judge(&told, GRACE_US);
@@ -123,7 +123,7 @@ impl Run<'_> {
 }
 
 impl Load {
-    /// Stops the clients after their current requests, and adds what they were told to the round.
+    /// Stops the clients after their current requests, and adds their results to the round.
     pub(super) async fn end(self, round: &mut Round) -> Result<OfRound, Failure> {
         self.book.set_stop(true);
         let (mut history, mut counts) = (History::default(), Counts::default());

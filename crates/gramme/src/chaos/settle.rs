@@ -1,9 +1,9 @@
-//! The end of a round. The cluster gets time to become whole by itself, without any read. Then the contents of the
-//! homes are compared, and their hash trees. Only after that is every key read.
+//! The end of a round. The cluster gets time to converge by itself, without any read. Then the contents of the homes are compared, and
+//! their Merkle trees. Only after that is every key read.
 //!
-//! Two moments are measured. The cluster is *whole* when nothing is left to do and all homes of every key hold the
-//! same. It is *healthy* when it is whole, every node considers every other one up, and all hash trees have compared
-//! equal since. A node that was frozen may be suspect for a while; that breaks no promise unless it lasts.
+//! Two moments are measured. The cluster has *converged* ("whole" in the report) when no work is pending and all homes of every key have
+//! the same versions. It is *healthy* when it has converged, every node considers every other one up, and all Merkle trees have since
+//! compared equal. A node that was frozen may be suspect for a while, which breaks no guarantee unless it lasts.
 
 use super::load::{left_of, place};
 use super::test_cluster::TestCluster;
@@ -16,14 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How and when the cluster became whole.
+/// How and when the cluster converged.
 #[derive(Debug)]
 pub(super) struct Settled {
-    /// How long it took until all homes of every key held the same and nothing was left to do; `None` if that took too
-    /// long.
+    /// How long it took until all homes of every key agreed and no work was pending, or `None` on a timeout.
     pub(super) whole: Option<Duration>,
-    /// How long it took until all nodes also considered each other up, and all hash trees were equal; `None` if that
-    /// took too long.
+    /// How long it took until all nodes also considered each other up and all Merkle trees were equal, or `None` on a timeout.
     pub(super) healthy: Option<Duration>,
     /// What is still wrong.
     pub(super) amiss: Vec<String>,
@@ -31,8 +29,7 @@ pub(super) struct Settled {
     pub(super) differ: Vec<Key>,
 }
 
-/// Waits until every node says that nothing is left to do, the homes of every key hold the same versions, and the
-/// hash trees of all partitions agree.
+/// Waits until no node reports pending work, the homes of every key have the same versions, and the Merkle trees of all partitions agree.
 pub(super) async fn settle(
     cluster: &TestCluster,
     client: &Client,
@@ -78,7 +75,7 @@ async fn suspected(client: &Client) -> Vec<String> {
     amiss
 }
 
-/// Returns which nodes have copies whose hash trees have not compared equal since the comparison was ordered.
+/// Returns which nodes have replicas whose Merkle trees have not compared equal since the comparison was requested.
 fn unequal_trees(answers: Vec<(String, Result<Json, Error>)>) -> Vec<String> {
     let of = |(address, answer): (String, Result<Json, Error>)| match answer {
         Ok(status) => match copies_waiting(&status) {
@@ -90,7 +87,7 @@ fn unequal_trees(answers: Vec<(String, Result<Json, Error>)>) -> Vec<String> {
     answers.into_iter().filter_map(of).collect()
 }
 
-/// Returns what the nodes report as still to do. If a release does not report something, it counts as done.
+/// Returns the problems and pending work that the nodes report. Anything that a release does not report counts as done.
 pub(super) async fn amiss(cluster: &TestCluster, client: &Client) -> Vec<String> {
     let mut amiss = Vec::new();
     let mut heard = 0;
@@ -111,7 +108,7 @@ pub(super) async fn amiss(cluster: &TestCluster, client: &Client) -> Vec<String>
         if status["store"]["broken"].is_string() {
             amiss.push(format!("{name}: {}", status["store"]["broken"]));
         }
-        // Counts only members that are down, because a suspect one may still hold everything.
+        // Count only members that are down, because a suspect one may still have all its data.
         let members = status["members"].as_array().into_iter().flatten();
         for member in members.filter(|member| member["self"] != true && member["health"] == "down") {
             amiss.push(format!("{name} thinks {} is {}", member["name"], member["health"]));
@@ -124,7 +121,7 @@ pub(super) async fn amiss(cluster: &TestCluster, client: &Client) -> Vec<String>
     amiss
 }
 
-/// Returns the keys whose homes hold different versions. It asks the homes what they hold, which repairs nothing.
+/// Returns the keys whose homes have different versions. It inspects the homes directly, which causes no read repair.
 async fn differing(client: &Client, keys: &[Key]) -> Vec<Key> {
     let parts = keys.chunks(keys.len().div_ceil(AT_ONCE).max(1)).map(|part| {
         let (client, part) = (client.clone(), part.to_vec());
@@ -142,8 +139,7 @@ async fn differing(client: &Client, keys: &[Key]) -> Vec<Key> {
     let running: Vec<_> = parts.collect();
     let mut differing = Vec::new();
     for part in running {
-        // A task fails only through a fault of this program. Nothing is then known of its keys, so all keys count as
-        // different.
+        // A task fails only through a bug in this program. Nothing is then known of its keys, so all keys count as different.
         match part.await {
             Ok(part) => differing.extend(part),
             Err(_) => return keys.to_vec(),
@@ -160,7 +156,7 @@ async fn holds_the_same(client: &Client, key: Key) -> bool {
     held.len() == 1 && !held.contains(&None)
 }
 
-/// Returns the names of the versions that a home holds, without deleted ones; `None` if the home did not answer.
+/// Returns the ids of a home's versions, without deleted ones, or `None` if the home did not reply.
 fn versions(home: &Json) -> Option<Vec<String>> {
     if home["error"].is_string() {
         return None;

@@ -32,8 +32,8 @@ pub(super) struct TestCluster {
 }
 
 impl TestCluster {
-    /// Makes a new cluster in an empty directory and starts it. Up to `later` more nodes can join it. Its ports begin at
-    /// `port`, or where some are free.
+    /// Creates a cluster in an empty directory and starts it. Up to `later` more nodes can join it. Its ports begin at `port`, or at the
+    /// start of a free range.
     pub(super) async fn start(
         dir: &Path,
         port: Option<u16>,
@@ -125,11 +125,11 @@ impl TestCluster {
         self.node_dir(node).join(LOG)
     }
 
-    /// Kills a node's process, and waits until it has ended.
+    /// Kills a node's process, and waits until it has exited.
     pub(super) async fn kill(&mut self, node: usize) {
         if let Some((process, mut child)) = self.nodes[node].take() {
             process.signal(Signal::KILL);
-            // If waiting fails, the process has ended as well.
+            // If waiting fails, the process has exited too.
             drop(child.wait().await);
         }
     }
@@ -164,7 +164,7 @@ impl TestCluster {
         }
     }
 
-    /// Returns the nodes whose processes ended by themselves, with the last lines of their logs.
+    /// Returns the nodes whose processes exited unexpectedly, with the last lines of their logs.
     pub(super) fn dead(&mut self) -> Vec<(usize, String)> {
         let mut dead = Vec::new();
         for node in 0..self.nodes.len() {
@@ -188,7 +188,7 @@ impl TestCluster {
         }
     }
 
-    /// Waits until a node that was told to stop has ended, and kills it if it takes too long.
+    /// Waits for a node that was asked to stop, and kills it if it takes too long.
     async fn wait_end(&mut self, node: usize) {
         let polite = match &mut self.nodes[node] {
             Some((_, child)) => timeout(POLITE, child.wait()).await.is_ok(),
@@ -295,7 +295,7 @@ fn address(port: u16, node: usize, door: usize) -> String {
     format!("127.0.0.1:{}", usize::from(port) + PORTS_PER_NODE * node + door)
 }
 
-/// Returns the first port that the user chose, if the nodes can have it and those after it.
+/// Returns the first port that the user chose, if it and the following ports are free.
 fn check_ports(port: u16, nodes: usize) -> Result<u16, Failure> {
     for at in 0..PORTS_PER_NODE * nodes {
         let one = u16::try_from(usize::from(port) + at).map_err(|_| {

@@ -1,6 +1,6 @@
-//! What a round, a scenario or a whole run has come to, and why. Only what clients were promised can be broken: no
-//! acknowledged write is lost, no replaced value comes back, no write takes effect late, and no request fails. All else
-//! was slow, which may be the fault of the machine.
+//! The verdict on a round, a scenario or a whole run, with its reasons. Only the guarantees to clients can be *broken*: no acknowledged
+//! write is lost, no replaced value comes back, no write takes effect late, and no request fails. Apart from a crash, anything else counts
+//! as *slow*, which may be the machine's fault.
 
 use std::fmt;
 
@@ -10,9 +10,9 @@ pub(super) enum Grade {
     /// All went as it should.
     #[default]
     Kept,
-    /// Every promise was kept, but something took too long, or too little happened.
+    /// Every guarantee held, but something took too long, or too little happened.
     Slow,
-    /// A node ended by itself.
+    /// A node exited unexpectedly.
     Crashed,
     Broken,
 }
@@ -57,7 +57,7 @@ impl Verdict {
         self.reasons.push(reason.into());
     }
 
-    /// Returns the verdict over a run of several rounds. `total` has counted what was broken in any round or at the end.
+    /// Returns the verdict on a run of several rounds. `total` includes what was broken in any round or at the end.
     pub(super) fn over(total: Verdict, rounds: &[Verdict]) -> Verdict {
         if total.grade == Grade::Broken {
             return total;

@@ -1,5 +1,5 @@
-//! The Redis clients of a phase. Each has a node of its own, moves to the next one if its connection breaks, and returns
-//! soon afterwards. No request is sent twice.
+//! The Redis clients of a phase. Each has a preferred node, fails over to the next one if its connection breaks, and returns soon
+//! afterwards. No request is sent twice.
 
 use crate::support::failure::Failure;
 use crate::support::resp_client::{Answer, Command, Connection};
@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-/// All clients use the same mix for so many requests, so that they compete for its keys.
+/// All clients use the same mix for this many requests, so that they compete for its keys.
 const REQUESTS_PER_MIX: usize = 50;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client stays away from its own node.
@@ -27,7 +27,7 @@ pub(super) struct History {
     pub(super) longest_waits: Vec<Duration>,
     /// How many requests got no reply, because the connection broke or timed out.
     pub(super) unanswered: usize,
-    /// How many requests a node answered with `not_applied` or `maybe_applied`.
+    /// How many requests got `not_applied` or `maybe_applied` as their reply.
     pub(super) failed: usize,
     pub(super) first_failure: Option<String>,
 }
@@ -103,7 +103,7 @@ pub(super) async fn read(
     Ok(operations)
 }
 
-/// Fails unless the server at this address takes commands.
+/// Fails unless the server at this address accepts commands.
 pub(super) async fn ping(address: &str) -> Result<(), Failure> {
     let ping = Request::Command(vec!["PING".into()]);
     let problem = match Client::new(&[address.to_owned()], 0).send(&ping).await {
@@ -163,7 +163,7 @@ impl Client {
         }
     }
 
-    /// Returns the replies that belong into the history: of a transaction only that to EXEC.
+    /// Returns the replies that belong in the history. For a transaction, that is only the reply to EXEC.
     async fn send(&mut self, request: &Request) -> Result<Vec<Answer>, Unanswered> {
         let result = self.exchange(&commands(request)).await;
         let is_loading = |answer: &Answer| answer.refusal().is_some_and(|error| error.starts_with("LOADING"));

@@ -1,4 +1,4 @@
-//! The figures and the verdict of a run with Redis clients, as a table or as JSON.
+//! The statistics and the verdict of a run with Redis clients, as a table or as JSON.
 
 use super::clients::History;
 use crate::chaos::verdict::{Grade, Verdict};
@@ -7,13 +7,13 @@ use crate::support::output::{counted, grouped, lines, print_json, print_line, ta
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 
-/// A phase in which fewer requests succeeded says too little.
+/// A phase with fewer successful requests proves too little.
 const SUCCESSES_MIN: usize = 50;
 /// The longest that a client of an unaffected node should wait for a reply.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const ANOMALIES_SHOWN: usize = 3;
 
-/// Which checker judges a phase.
+/// Which rules a phase is checked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rules {
     Strict,
@@ -103,7 +103,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Prints the report and returns the grade of the run. `dead` has the nodes that ended by themselves.
+    /// Prints the report and returns the grade of the run. `dead` lists the nodes that exited unexpectedly.
     pub(super) fn print(&self, dead: Vec<(usize, String)>, json: bool) -> Result<Grade, Failure> {
         let mut overall = Verdict::default();
         for (index, verdict) in self.phases.iter().map(Phase::verdict).enumerate() {
