@@ -1,8 +1,7 @@
-//! Bytes in every format so far (`docs/format/`): each must open and mean what it meant. A format that
-//! changes gets a new version and a new file beside these.
+//! Golden files for every format so far (`docs/format/`): each must still decode to the same value. A format that changes gets a new
+//! version and a new file.
 //!
-//! `GRAMME_GOLDEN=write cargo test -p gramme-core --test all golden` writes the files of formats that have none;
-//! it never changes one that is there.
+//! `GRAMME_GOLDEN=write cargo test -p gramme-core --test all golden` writes missing files; it never changes an existing one.
 
 use crate::common::{dot, joined, key};
 use bytes::Bytes;
@@ -23,8 +22,8 @@ use std::sync::Arc;
 
 const SECRET: [u8; 16] = *b"0123456789abcdef";
 
-/// Everything that a record can hold: two runs of one life, four siblings of which one is a tombstone and
-/// one has every field, a write that was overwritten by someone who had seen it, and one that was found.
+/// A record with every feature: two intervals of one incarnation, four siblings (one a tombstone, one with every field set), a write that
+/// was overwritten by a client that had read it, and one overwritten without a read.
 fn record() -> Record {
     let sibling = |incarnation, n, content: Content| Sibling {
         dot: dot(incarnation, n),
@@ -60,7 +59,7 @@ fn record() -> Record {
     Record::from_parts(made.clock.clone(), made.siblings().to_vec(), first_turns).expect("sound parts")
 }
 
-/// The record that the golden context is of: the same with one life less.
+/// The record behind the golden context: the same, without one sibling.
 fn record_of_context() -> Record {
     let left_out = dot(0x0bee_0000_0000_0002, 4);
     let siblings: Vec<Sibling> = record().siblings().iter().filter(|s| s.dot != left_out).cloned().collect();
@@ -113,7 +112,7 @@ fn acceptor() -> Acceptor {
     acceptor
 }
 
-/// Every change that there is, and one that was taken back.
+/// One of each kind of change, and one that was withdrawn.
 fn staged() -> Staged {
     let mut staged = Staged::new();
     let mut stage = |node, stamp, change| {
@@ -162,7 +161,7 @@ fn bucket_bytes() -> Vec<u8> {
     w.into_vec()
 }
 
-/// The committed bytes; with GRAMME_GOLDEN=write, and only if there are none yet, these.
+/// Returns the golden file's bytes. With GRAMME_GOLDEN=write, it first creates a missing file from `bytes`.
 fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
     if std::env::var("GRAMME_GOLDEN").as_deref() == Ok("write") && !path.exists() {
@@ -186,7 +185,7 @@ fn the_record_of_format_3_opens_and_is_written_alike() {
     assert!(record().siblings().iter().all(Sibling::verifies), "values bear the checksums they always had");
 }
 
-/// A sorted set in which two nodes have changed one member at the same time, and have added to another.
+/// A sorted set in which two nodes have concurrently set one member, and incremented another.
 fn collection() -> Elements {
     let version = |incarnation, n, ms, adds, value: &'static str| Version {
         dot: Dot::new(Incarnation(incarnation), n),

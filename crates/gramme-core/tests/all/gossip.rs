@@ -1,4 +1,4 @@
-//! What gossip reconciles: the laws of its merge, and that an exchange sends what differs and nothing else.
+//! Tests of gossip: the laws of its merge, and that an exchange sends only what differs.
 
 use bytes::Bytes;
 use gramme_core::codec::{Reader, Writer};
@@ -32,7 +32,7 @@ fn joined(a: &Gossip, b: &Gossip) -> Gossip {
     both
 }
 
-/// The whole exchange: what `from` and `to` know after it, and how many entries went over.
+/// Runs a full exchange between two nodes, and returns how many entries were sent.
 fn exchange(from: &mut Gossip, to: &mut Gossip) -> usize {
     if from.digest() == to.digest() {
         return 0;

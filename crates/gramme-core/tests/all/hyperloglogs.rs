@@ -1,4 +1,4 @@
-//! HyperLogLogs to which several nodes add at the same time (`docs/protocol.md#hyperloglogs`).
+//! Tests of concurrent additions to HyperLogLogs (`docs/protocol.md#hyperloglogs`).
 
 use crate::common::{dot, with_content};
 use gramme_core::bucket::Mode;

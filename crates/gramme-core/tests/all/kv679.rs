@@ -1,12 +1,17 @@
-//! Coordinators that forget: riak_kv#679 and its five relatives, and the shapes of the counter-examples that
-//! its property tests kept. In each, a coordinator loses a key and writes it again. In Riak the new write
-//! repeated an old name or claimed an old one's past, and an acknowledged value vanished.
+//! Coordinators that lose data: riak_kv#679, its five variants, and the counterexamples kept by its property tests. In each, a coordinator
+//! loses a key and writes it again. In Riak the new write reused an old dot or claimed an old write's history, and an acknowledged value
+//! vanished.
 //!
 //! Each case is a script over the replicas `a b c` and the fallback `f`:
-//! `a+` a blind put at a, `a~` a put at a of a client that has just read a, `a-` a delete of such a client,
-//! `a>b` a's record reaches b, `a!` a loses the key and does not know, `a^` a starts a new life, `a=` what a
-//! has is put aside as a backup and `a<` is put back in place of what a has.
-//! Afterwards everybody's record reaches everybody else in every order.
+//!
+//! - `a+`: a blind put at a
+//! - `a~`, `a-`: a put or a delete at a, by a client that has just read a
+//! - `a>b`: a's record reaches b
+//! - `a!`: a silently loses the key
+//! - `a^`: a starts a new incarnation
+//! - `a=`, `a<`: a's record is backed up, or restored from the backup
+//!
+//! Afterwards every replica's record reaches all others, in many different orders.
 
 use crate::common::{Replica, cases, dot};
 use gramme_core::{Clock, Context, Dot, Record};
@@ -31,15 +36,15 @@ fn kv679_dataloss_fb() {
 
 #[test]
 fn kv679_dataloss_fb2() {
-    // The same in one life of a: the old copy arrives as a handoff while a does not know its loss.
+    // The same within one incarnation of a: the old copy arrives by handoff while a is unaware of its loss.
     survives("a+ a>b a>f a~ a>b a>c a! f>a a+ a>b", &["1", "2"]);
     survives("a+ a>f a~ a>b a>c a~ a>b a>c a! f>a a+ f>a a+ a>b", &["2", "3", "4"]);
 }
 
 #[test]
 fn kv679_tombstone() {
-    // Deleted while f stands in for c; the tombstone is reclaimed at a and b; the key is made again; then
-    // f hands its tombstone over: it may not bury the new value.
+    // The key is deleted while f stands in for c; a and b reclaim the tombstone; the key is recreated; then f hands off its tombstone,
+    // which must not delete the new value.
     survives("a+ a>b a>c a- a>b a>f a! b! a+ a>b f>a f>b", &["2"]);
     survives("a+ a>b a>c a- a>b a>f a! b! f>a a+ a>b f>b", &["2"]);
     survives("a+ a>b a>c a- a>b a>f a! b! b+ b>a f>a f>b", &["2"]);
@@ -47,7 +52,7 @@ fn kv679_tombstone() {
 
 #[test]
 fn kv679_tombstone2() {
-    // The crashed home c comes back with the deleted value: the tombstone still buries that, and only that.
+    // The crashed home c comes back with the deleted value: the tombstone still removes that, and only that.
     survives("a+ a>b a>c a- a>b a>f a! b! a+ a>b c^ c>a f>a c>b", &["2"]);
     survives("a+ a>b a>c a- a>b a>f a! b! c^ c>a a+ a>b f>a", &["2"]);
     survives("a+ a>b a>c a- a>b a>f a! b! f>a c^ c>b a+ a>b", &["2"]);
@@ -55,7 +60,7 @@ fn kv679_tombstone2() {
 
 #[test]
 fn kv679_uid() {
-    // Two lives from one directory: the copy and the original write without knowing of each other.
+    // Two incarnations from one directory: the copy and the original write without knowing of each other.
     survives("a+ a>b a= a^ a+ a>b a< a^ a+ a>c", &["0", "1", "2"]);
     survives("a+ a= a~ a>b a>c a< a^ a~ a>b", &["1", "2"]);
 }
@@ -82,8 +87,7 @@ fn kv679_eqc_an_old_backup_writes_on() {
 proptest! {
     #![proptest_config(cases(1500))]
 
-    /// One replica loses the key and starts anew, at any time; every write that two replicas had by then, or
-    /// that two have afterwards, survives.
+    /// One replica loses the key and restarts, at any time. Every write that reaches two replicas, before or after, survives.
     #[test]
     fn one_loss_that_is_noticed_loses_nothing(before in script(), loser in 0..4usize, after in script()) {
         let name = ["a", "b", "c", "f"][loser];
@@ -169,15 +173,15 @@ impl World {
         self.replicas[to].receive(&record);
     }
 
-    /// Everybody's record reaches everybody else, beginning with these deliveries.
+    /// Delivers every replica's record to all others, in this order.
     fn settle(&mut self, order: &[(usize, usize)]) {
         for &(from, to) in order.iter().chain(order) {
             self.deliver(from, to);
         }
     }
 
-    /// Whether a write is visible, or was overwritten by one whose client had seen it and which is itself in
-    /// the past of what is left.
+    /// Whether a write is visible, or was overwritten by a write whose client had seen it and which is itself in the final record's
+    /// history.
     fn accounted(&self, write: &Write) -> bool {
         let record = &self.replicas[0].record;
         record.sibling(write.dot).is_some()
@@ -185,7 +189,7 @@ impl World {
     }
 }
 
-/// All the orders, or as many as a test has time for, in which twelve deliveries can begin.
+/// A sample of the orders of the twelve deliveries: every rotation, forwards and backwards.
 fn orders() -> impl Iterator<Item = Vec<(usize, usize)>> {
     let pairs: Vec<(usize, usize)> =
         (0..4).flat_map(|from| (0..4).map(move |to| (from, to))).filter(|(from, to)| from != to).collect();

@@ -1,4 +1,4 @@
-//! The ways in which a large collection reaches another node or the disk without all its elements.
+//! Tests of how a large collection reaches another node or the disk without transferring all its elements.
 
 use crate::common::{dot, with_content};
 use bytes::Bytes;
@@ -37,13 +37,13 @@ fn changes() -> impl Strategy<Value = Vec<(Range<u32>, bool)>> {
     vec((0..1500_u32, count, any::<bool>()).prop_map(|(from, count, stay)| (from..from + count, stay)), 0..12)
 }
 
-/// Returns the elements that a fetch brings, and the answers that it takes.
+/// Runs a fetch, and returns the resulting elements and the replies that it needed.
 fn fetched(wanted: &Elements, known: Option<&Elements>) -> (Elements, Vec<Bytes>) {
     let (mut fetch, mut answers) = (Fetch::begin(&wanted.summary(), known), Vec::new());
     while !fetch.wanted().is_empty() {
         assert!(fetch.wanted().len() <= FETCH_RANGES_MAX);
-        let page = answer(wanted, &fetch.wanted()).expect("a sound question");
-        fetch.take(&page).expect("a sound answer");
+        let page = answer(wanted, &fetch.wanted()).expect("a valid request");
+        fetch.take(&page).expect("a valid reply");
         answers.push(page);
     }
     (fetch.end().expect("it adds up"), answers)
@@ -150,7 +150,7 @@ fn a_condition_on_elements_holds_whatever_happens_to_the_others() {
     assert!(!holds(&[5], None, &[(5..6, true)]), "it was not there");
 }
 
-/// Each write once took a buffer for all elements, and kept it while a home was silent: a gigabyte within seconds.
+/// If each write allocated a buffer for all elements and kept it while a home was silent, that would take a gigabyte within seconds.
 #[test]
 fn a_record_with_a_summary_takes_no_memory_for_the_elements() {
     let record = record_of(&[members(2000)]).summarized();

@@ -1,4 +1,4 @@
-//! Who keeps what: Figure 2 of the paper, and the laws of placement over random clusters.
+//! Tests of placement: Figure 2 of the paper, and the invariants over random clusters.
 
 use crate::rings::{assert_laws, clusters, letters, member};
 use gramme_core::codec::BadBytes;
@@ -114,7 +114,7 @@ proptest! {
         }
         let sum = gramme_core::codec::checksum32(&bytes);
         bytes.extend_from_slice(&sum.to_le_bytes());
-        // The checksum is right, so that the decoder's own checks are what refuses them.
+        // The checksum is valid, so the decoder's own checks must refuse the bytes.
         prop_assert!(Layout::decode(&bytes).is_err());
     }
 }

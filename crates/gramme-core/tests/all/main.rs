@@ -1,5 +1,4 @@
-//! What the core promises, as tests and properties. One program, since linking each file alone cost more than running
-//! it.
+//! Core's integration and property tests. They are one binary, since linking each file separately took longer than running it.
 
 mod common;
 #[path = "common/rings.rs"]

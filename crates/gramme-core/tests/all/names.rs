@@ -1,4 +1,4 @@
-//! Ids, keys and dots: what a name may look like, and that no two writes have the same.
+//! Tests of ids, keys and dots: which are valid, and that no two writes share a dot.
 
 use crate::common::{Replica, cases, values};
 use bytes::Bytes;
@@ -70,20 +70,19 @@ proptest! {
     }
 }
 
-// A life is an incarnation drawn at random and a counter that starts at 1. Crashes, clean stops, restored
-// backups, cloned disks, clocks set back and many starts at once only change what the life finds on its disk,
-// and none of that enters a dot.
+// A dot consists of a random incarnation and a counter that starts at 1. Crashes, clean stops, restored backups, cloned disks, clocks set
+// back and simultaneous starts only change what a replica finds on its disk, and none of that enters a dot.
 
 #[test]
 fn a_million_lives_share_no_incarnation() {
     let lives: BTreeSet<u64> = (0..1_000_000).map(draw).collect();
     assert_eq!(lives.len(), 1_000_000);
-    // The test would notice too few bits: with 22, as an early design had it, lives repeat within thousands.
+    // The test would notice too few bits: with 22, incarnations collide within a few thousand.
     let short: BTreeSet<u64> = (0..10_000).map(|life| draw(life) >> 42).collect();
     assert!(short.len() < 10_000);
 }
 
-/// What happens to a node between two lives of a replica.
+/// An event in the life of a replica.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Puts(u64),
@@ -92,7 +91,7 @@ enum Event {
     Crash,
     Backup,
     Restore,
-    /// A second replica starts from a copy of the disk; both go on.
+    /// A second replica starts from a copy of the disk; both continue.
     Clone,
 }
 
@@ -147,7 +146,7 @@ proptest! {
                 }
             }
         }
-        // Nor do all the records together, as far as siblings survive, confuse two of them.
+        // Every sibling that survives the join of all records has one of these dots.
         let all = crate::common::joined(replicas.iter().map(|r| &r.record));
         prop_assert!(all.siblings().iter().all(|s| dots.contains(&(s.dot.incarnation.0, s.dot.n))));
     }
@@ -155,8 +154,8 @@ proptest! {
 
 #[test]
 fn a_partition_left_and_taken_back_within_one_process_life() {
-    // The replica of a partition is wiped with its counter, then made again: as a new life, or its first put
-    // would bear the name of a write that others still have.
+    // A partition's replica is wiped along with its counter, and then recreated. It needs a new incarnation, or its first put would reuse
+    // the dot of a write that others still have.
     let mut home = Replica::new(1);
     let mut other = Replica::new(2);
     home.put(&Context::blind(), "before");
@@ -173,7 +172,7 @@ fn a_partition_left_and_taken_back_within_one_process_life() {
     assert_eq!(new_life.values(), ["after", "before"]);
 }
 
-/// The `life`-th incarnation that a node's source of randomness gives.
+/// Returns the `n`-th incarnation from a node's random source.
 fn draw(life: u64) -> u64 {
     Incarnation(xxhash_rust::xxh3::xxh3_64(&life.to_le_bytes())).0
 }

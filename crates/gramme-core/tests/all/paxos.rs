@@ -1,5 +1,5 @@
-//! A decree is settled once: cases by hand, then every order of messages that two proposers and three
-//! acceptors can see, with loss, repetition and proposers that crash.
+//! Tests that a decree is settled only once: specific cases, then every order of messages among two proposers and three acceptors, with
+//! loss, duplication and proposer crashes.
 
 use bytes::Bytes;
 use gramme_core::codec::{BadBytes, Reader, Writer};
@@ -42,7 +42,7 @@ fn acceptors(count: u64) -> Vec<(NodeId, Acceptor)> {
     members(count).into_iter().map(|node| (node, acceptor())).collect()
 }
 
-/// Asks those of the acceptors that are `up`, in order, until nothing is left to ask.
+/// Sends the proposer's requests to the acceptors that are `up`, in order, until it has nothing more to send.
 fn run(proposer: &mut Proposer, acceptors: &mut [(NodeId, Acceptor)], up: &[u64]) -> Step {
     let mut last = Step::Ask;
     while last == Step::Ask {
@@ -98,7 +98,7 @@ fn who_comes_second_finishes_what_the_first_has_half_done() {
     assert_eq!(first.hear(NodeId(2), promises[1].clone()), Step::Ask);
     let (_, accept) = first.requests();
     assert!(acceptors[0].1.hear(&accept).changed);
-    // One has accepted 7 and the first is gone. The second hears of it, but must first get above its ballot's node.
+    // One acceptor has accepted 7, and the first proposer is gone. The second outbids it, and learns of that proposal.
     let mut second = proposer(8, 2, 3);
     let outcome = run(&mut second, &mut acceptors, &[1, 2, 3]);
     let Step::End(Outcome::AnotherWasChosen { proposal: found, certificate }) = outcome else {
@@ -252,14 +252,14 @@ fn what_an_acceptor_wrote_opens_and_damage_is_noticed() {
     assert_eq!(Acceptor::decode(&large.encode()), Err(BadBytes::Malformed));
 }
 
-/// Everything that can happen: whatever was ever sent may arrive at any time, any number of times, or never. A
-/// proposer may act on any majority of promises, begin a new round at any time, or crash, which is never to act
-/// again. What was asked to be accepted and what was accepted is never removed, so a world contains its history.
+/// A state of the model. Any message ever sent may arrive at any time, any number of times, or never. A proposer may act on any majority of
+/// promises, begin a new round at any time, or crash and never act again. Accept requests and acceptances are never removed, so a world
+/// contains its history.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct World {
     acceptors: Vec<Acceptor>,
     proposers: Vec<Proposer>,
-    /// How often each proposer may still begin anew.
+    /// How many retries each proposer has left.
     left: Vec<u8>,
     requests: BTreeSet<Request>,
     /// Replies, and which acceptor gave them.
@@ -284,7 +284,7 @@ impl World {
             for request in &self.requests {
                 let mut acceptor = acceptor.clone();
                 let reply = (NodeId(at as u64 + 1), acceptor.hear(request).reply);
-                // An `Outbid` tells its proposer nothing but a round to begin above: beginning anew covers it.
+                // An `Outbid` only gives its proposer a round to exceed, which retrying already covers.
                 if matches!(reply.1.says, Says::Outbid(_)) || self.replies.contains(&reply) {
                     continue;
                 }
@@ -307,7 +307,7 @@ impl World {
         worlds
     }
 
-    /// The worlds in which a proposer has heard two promises and asks to accept.
+    /// The worlds in which a proposer has received two promises and sends its accept request.
     fn heard(&self, at: usize) -> Vec<World> {
         let is_promise = |reply: &&(NodeId, Reply)| matches!(reply.1.says, Says::Promise(_));
         let promises: Vec<_> = self.replies.iter().filter(is_promise).collect();
@@ -327,8 +327,8 @@ impl World {
         worlds
     }
 
-    /// Forgets what can no longer matter: prepares and promises of a ballot whose proposer has gone on. A late prepare
-    /// could only make an acceptor refuse what comes later, which is the same as that being lost.
+    /// Drops what can no longer matter: prepares and promises of a ballot whose proposer has moved on. A late prepare could only make an
+    /// acceptor refuse a later message, which is the same as losing that message.
     fn without_the_past(mut self) -> World {
         let preparing: Vec<Request> = self.proposers.iter().map(|one| one.requests().1).collect();
         self.requests.retain(|one| matches!(one, Request::Accept { .. }) || preparing.contains(one));
@@ -340,7 +340,7 @@ impl World {
         self
     }
 
-    /// What was ever accepted by a majority under one ballot, whether anyone has heard of it or not.
+    /// Every proposal that a majority has accepted under one ballot, whether or not any proposer knows it.
     fn chosen(&self) -> BTreeSet<LayoutHash> {
         let accepted = |wanted: Ballot| {
             let is_it =
@@ -357,7 +357,7 @@ impl World {
     }
 }
 
-/// Whether a proposer that gives up now may say that its own proposal will never be chosen: nobody was asked to accept it.
+/// Whether a proposer that gives up now reports correctly: it may rule out its own proposal only if no acceptor was asked to accept it.
 fn is_truthful(world: &World, proposer: &Proposer) -> bool {
     let own =
         |request: &Request| matches!(request, Request::Accept { proposal, .. } if proposal == proposer.own());
@@ -367,7 +367,7 @@ fn is_truthful(world: &World, proposer: &Proposer) -> bool {
     }
 }
 
-/// Visits every world that can be reached; says how many there are, and what was chosen in any of them.
+/// Visits every reachable world. Returns their number, and the layouts chosen in any of them.
 fn explore(world: World) -> (usize, BTreeSet<LayoutHash>) {
     let mut seen = BTreeSet::from([world.clone()]);
     let mut open = vec![world];
@@ -395,7 +395,7 @@ fn no_order_of_two_proposers_and_three_acceptors_chooses_two() {
 
 #[test]
 fn a_proposer_that_crashed_and_begins_again_with_another_proposal_chooses_no_second() {
-    // The one that follows has the same node and begins at the same round; its life tells their ballots apart.
+    // The restarted proposer has the same node and begins at the same round; the random `attempt` distinguishes their ballots.
     let again = attempt(4321, 9, 1, 3);
     let (worlds, ever) = explore(World::new(&[proposer(7, 1, 3), again, proposer(8, 2, 3)], &[0, 0, 0]));
     assert_eq!(ever.len(), 3, "each may win");
