@@ -1,4 +1,4 @@
-//! The commands with which operators watch and maintain a running cluster.
+//! The commands that operators use to monitor and maintain a running cluster.
 
 pub(crate) mod bench;
 pub(crate) mod doctor;

@@ -1,4 +1,4 @@
-//! `gramme config check`: finds all mistakes in a settings file, without starting a node.
+//! `gramme config check`: reports all errors in a settings file, without starting a node.
 
 use crate::support::failure::Failure;
 use crate::support::output::{print_json, print_line};
@@ -17,7 +17,7 @@ pub(crate) struct Config {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Find mistakes in a settings file, without starting a node
+    /// Check a settings file for errors, without starting a node
     Check(Check),
 }
 
@@ -27,7 +27,7 @@ struct Check {
     /// The settings file
     #[arg(required_unless_present = "config")]
     file: Option<PathBuf>,
-    /// The settings file, written as for `gramme server`
+    /// The settings file, given as a flag as in `gramme server`
     #[arg(long, value_name = "FILE", conflicts_with = "file")]
     config: Option<PathBuf>,
     /// Print as JSON
@@ -64,8 +64,7 @@ impl Check {
     }
 }
 
-/// Returns the mistakes that would keep a node with these settings from starting. If there are none, it returns the
-/// warnings.
+/// Returns the errors that would stop a node with these settings from starting, or the warnings if there are none.
 fn problems(file: &std::path::Path) -> Result<Vec<String>, Vec<String>> {
     let settings =
         Settings::load(Some(file), crate::node::server::environment(), &[]).map_err(|wrong| wrong.0)?;
@@ -79,7 +78,7 @@ fn problems(file: &std::path::Path) -> Result<Vec<String>, Vec<String>> {
         mistakes.extend(wrong.0);
         Vec::new()
     });
-    // If a node has asked to join before, it has a data directory, and may be a member by now.
+    // A node that has asked to join before has a data directory, and may be a member by now.
     let may_start = |cluster: &ClusterFile| {
         let is_member = cluster.layout.member(settings.node_id).is_some();
         is_member || !settings.seeds.is_empty() || settings.data_dir.exists()

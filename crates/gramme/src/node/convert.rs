@@ -1,4 +1,4 @@
-//! `gramme convert`: rewrites the store of a stopped node for another engine.
+//! `gramme convert`: converts a stopped node's store to another storage engine.
 
 use crate::support::failure::Failure;
 use crate::support::nodes::runtime;
@@ -17,7 +17,7 @@ pub(crate) struct Convert {
     /// The node's data directory (storage.data_dir)
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// The engine that the node is to use from now on
+    /// The engine to convert to
     #[arg(long, ignore_case = true)]
     to: Engine,
     /// Print the result as JSON
@@ -25,12 +25,12 @@ pub(crate) struct Convert {
     json: bool,
 }
 
-/// The engines that keep rows on disk.
+/// The on-disk storage engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Engine {
-    /// Half the cost of a write; all keys are in memory
+    /// Writes cost half as much; all keys are kept in memory
     Log,
-    /// The keys need not fit into memory
+    /// The keys need not fit in memory
     Fjall,
 }
 

@@ -28,14 +28,14 @@ pub(crate) struct Server {
     /// The directory for everything that the node stores
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// The peer address of a node of the cluster, through which this one asks to join; may be repeated. A settings file
-    /// without node.id is given one
+    /// The peer address of a cluster member, through which this node asks to join; may be repeated. If the settings file has no node.id,
+    /// one is added
     #[arg(long, value_name = "HOST:PORT")]
     join: Vec<String>,
-    /// Set any key of the settings file
+    /// Override any setting
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
-    /// Stop when stdin ends, as it does when the process that started this one is gone
+    /// Stop when stdin closes, as it does when the parent process exits
     #[arg(long, hide = true)]
     with_parent: bool,
     /// How many nodes share the memory of this machine
@@ -43,7 +43,7 @@ pub(crate) struct Server {
     nodes_on_machine: u32,
 }
 
-/// The allocator of this program.
+/// Gives the server access to the global allocator.
 struct Allocator;
 
 impl Heap for Allocator {
@@ -87,7 +87,7 @@ impl Server {
         })
     }
 
-    /// Loads the settings. If the node asks to join and has no id yet, it gets one.
+    /// Loads the settings. A joining node that has no id yet gets one.
     fn settings(&self, mut flags: Vec<(&str, String)>) -> Result<Settings, SettingsError> {
         if self.join.is_empty() {
             return Settings::load(Some(&self.config), environment(), &flags);
@@ -104,13 +104,13 @@ impl Server {
     }
 }
 
-/// Returns the variables of the environment that are text, because all settings are.
+/// Returns the environment variables that are valid UTF-8, as all settings are.
 pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
-/// Makes this process stop when stdin ends, in the same way as when an operator stops it.
+/// Sends this process SIGTERM when stdin closes, so that it shuts down normally.
 fn stop_with_parent() -> Result<(), Failure> {
     use rustix::process::{Signal, getpid, kill_process};
     let watch = || {

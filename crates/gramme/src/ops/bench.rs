@@ -1,4 +1,4 @@
-//! `gramme bench`: measures how fast a cluster, or any server that speaks Redis' protocol, answers under load.
+//! `gramme bench`: measures the throughput and latency of a cluster, or of any server that speaks the Redis protocol.
 
 mod commands;
 
@@ -25,41 +25,41 @@ use std::time::Duration;
 pub(crate) struct Bench {
     #[command(flatten)]
     nodes: Nodes,
-    /// Measure these servers instead, which speak Redis' protocol; with rediss:// before them over TLS
+    /// Measure these Redis-compatible servers instead; prefix them with rediss:// for TLS
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "http")]
     redis: Vec<String>,
-    /// Speak HTTP instead of Redis' protocol
+    /// Use HTTP instead of the Redis protocol
     #[arg(long)]
     http: bool,
-    /// How many clients there are; each waits for its answer before it sends the next request
+    /// The number of clients; each waits for a reply before it sends its next request
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: u32,
-    /// How many operations each client sends at once, before it reads the answers. A Redis Cluster gets one at a time
+    /// How many operations each client sends before it reads the replies. A Redis Cluster gets one at a time
     #[arg(long, default_value_t = 1, conflicts_with_all = ["http", "rate", "wait"], value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pipeline: u32,
-    /// How many operations are due each second, whether the store keeps up or not; latencies then count from the time at
-    /// which an operation was due [default: as many as the clients manage]
+    /// Schedule this many operations per second, whether or not the store keeps up; latency then counts from an operation's scheduled time
+    /// [default: as fast as the clients can]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
-    /// Let the load rise and fall as over so many days: --rate is the load at noon, and at night there is a fifth of it
+    /// Simulate the daily cycle of load over this many days: --rate is the load at noon, and at night it falls to a fifth
     #[arg(long, value_name = "DAYS", requires = "rate", default_value_t = 0, hide_default_value = true, value_parser = clap::value_parser!(u32).range(0..=1000))]
     days: u32,
-    /// How long the clients work, in seconds
+    /// How long to run, in seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
-    /// How many keys there are
+    /// The number of keys
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     keys: u64,
-    /// How long values are, in bytes [default: 100, 1000 with --ycsb]
+    /// The size of values, in bytes [default: 100, 1000 with --ycsb]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=16 << 20))]
     size: Option<u32>,
-    /// How many of 100 operations are reads; the others are writes
+    /// The percentage of operations that are reads; the rest are writes
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u8).range(0..=100))]
     reads: u8,
-    /// How requests are spread over the keys
+    /// How requests are distributed over the keys
     #[arg(long, default_value = "zipfian", ignore_case = true)]
     spread: Popularity,
-    /// The operations and keys of a workload of the Yahoo! Cloud Serving Benchmark
+    /// Use the operation mix and key distribution of a Yahoo! Cloud Serving Benchmark workload
     #[arg(long, value_name = "A|B|C|D|F", conflicts_with_all = ["reads", "spread"], value_parser = ycsb)]
     ycsb: Option<char>,
     /// Measure these workloads of Redis commands instead, one after the other
@@ -68,25 +68,25 @@ pub(crate) struct Bench {
     /// Do not write every key first
     #[arg(long)]
     no_fill: bool,
-    /// Read all keys afterwards, and fail if an acknowledged write is gone
+    /// Read all keys afterwards, and fail if an acknowledged write was lost
     #[arg(long)]
     check: bool,
-    /// The process of a server: its processor time, and that of its children, is shown for each operation
+    /// A server's process id: report the CPU time per operation of that process and its children
     #[arg(long = "pid", value_name = "PID", value_delimiter = ',')]
     pids: Vec<u32>,
-    /// Let Redis confirm each write from so many replicas (WAIT)
+    /// Have Redis wait until this many replicas confirm each write (WAIT)
     #[arg(long, value_name = "REPLICAS", requires = "redis", value_parser = clap::value_parser!(u32).range(1..=100))]
     wait: Option<u32>,
-    /// How long a client waits before it asks another node, in milliseconds
+    /// How long a client waits before it tries another node, in milliseconds
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     patience_ms: u64,
-    /// The seed of all random choices
+    /// The random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Draw the result into this file, an SVG picture
+    /// Write a chart of the result to this SVG file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// An earlier result (--json) to draw beside this one
+    /// An earlier result (from --json) to plot next to this one
     #[arg(long, value_name = "FILE", requires = "svg")]
     beside: Vec<PathBuf>,
     /// Print the result as JSON
@@ -94,14 +94,14 @@ pub(crate) struct Bench {
     json: bool,
 }
 
-/// How requests are spread over the keys.
+/// How requests are distributed over the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Popularity {
     /// A few keys get most of the requests
     Zipfian,
-    /// All keys get as many requests
+    /// All keys are equally likely
     Uniform,
-    /// The keys that were written last get most of the requests
+    /// The most recently written keys get most of the requests
     Latest,
 }
 
@@ -193,7 +193,7 @@ impl Bench {
         })
     }
 
-    /// Returns the addresses of the named servers, or of all members of the cluster.
+    /// Returns the addresses from `--redis`, or else those of all cluster members.
     fn addresses(&self) -> Result<Vec<String>, Failure> {
         if !self.redis.is_empty() {
             return Ok(self.redis.clone());
@@ -212,7 +212,7 @@ impl Bench {
         Ok(addresses)
     }
 
-    /// Returns how the clients use TLS with the nodes at these addresses, if they do.
+    /// Returns the clients' TLS settings for these nodes, or `None` without TLS.
     fn tls(&self, addresses: &[String], nodes: &[SocketAddr]) -> Result<Option<Tls>, Failure> {
         let is_cluster = self.redis.is_empty();
         let is_wanted = match is_cluster {
@@ -246,7 +246,7 @@ impl From<Popularity> for Spread {
     }
 }
 
-/// Returns `host:port` of an address that may be written as a URL.
+/// Returns the `host:port` of an address, which may be a URL.
 fn place_of(address: &str) -> &str {
     let address = address.trim().trim_end_matches('/');
     ["redis://", "rediss://", "http://"]
@@ -275,7 +275,7 @@ fn name_of(file: &Path) -> String {
     file.file_stem().map_or_else(|| file.display().to_string(), |name| name.to_string_lossy().into_owned())
 }
 
-/// Returns how many steps are done, and what happens now.
+/// Returns the completed steps and a status message for the progress bar.
 fn words_of(stage: Stage<'_>) -> (u64, String) {
     match stage {
         Stage::Filling(..) => (0, "writes every key once".into()),
@@ -351,7 +351,7 @@ fn text(report: &Report) -> String {
     said.join("\n")
 }
 
-/// Returns a time as people read it, in milliseconds.
+/// Formats microseconds as milliseconds.
 fn millis(us: u64) -> String {
     let ms = us as f64 / 1000.0;
     if ms < 10.0 { format!("{ms:.2} ms") } else { format!("{ms:.0} ms") }

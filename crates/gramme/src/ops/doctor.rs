@@ -1,6 +1,5 @@
-//! `gramme doctor`: finds what is wrong with a cluster, or soon will be, and says what to do about it. It asks the
-//! nodes about themselves and their machines. If the user names a data directory on this machine, it also measures
-//! that disk, with a file that it then removes. It changes nothing else.
+//! `gramme doctor`: finds current and imminent problems in a cluster, and says how to fix them. It queries the nodes about themselves and
+//! their machines. Given a local data directory, it also measures that disk, using a temporary file. It changes nothing else.
 
 mod checks;
 mod clocks;
@@ -23,8 +22,7 @@ use std::path::PathBuf;
     after_help = "Examples:\n  gramme doctor\n  gramme doctor --data shop/n1/data      measure that disk too\n\nEnds with code 1 if something is bad. docs/cli.md says what each check looks at."
 )]
 pub(crate) struct Doctor {
-    /// A data directory on this machine, to measure how long syncs take there, with at most 64 small writes to a file
-    /// that is then removed
+    /// A data directory on this machine, to measure its sync latency with at most 64 small writes to a temporary file
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Print as JSON
@@ -34,7 +32,7 @@ pub(crate) struct Doctor {
     nodes: Nodes,
 }
 
-/// How serious a finding is; the worst is the greatest.
+/// The severity of a finding, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     Ok,
@@ -64,14 +62,14 @@ impl Doctor {
         self.nodes.clone().try_with_client(|client| async move {
             let (mut findings, readings) = match client {
                 Ok(client) => self.examine(&client).await?,
-                // If the user named a directory, its findings are shown even if no node answers.
+                // Findings for a local directory are shown even if no node responds.
                 Err(error) if !here.is_empty() && error.kind() != Kind::Argument => {
                     (vec![gone(&error)], BTreeMap::new())
                 }
                 Err(error) => return Err(error.into()),
             };
             findings.extend(here);
-            // The worst findings come first; equal ones keep the order of the checks.
+            // Worst findings first. The sort is stable, so ties keep the order of the checks.
             findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
             self.tell(&findings, &readings)
         })
@@ -79,7 +77,7 @@ impl Doctor {
 
     async fn examine(&self, client: &Client) -> Result<(Vec<Finding>, BTreeMap<String, Reading>), Failure> {
         let overview = client.overview().await?;
-        // If the bucket settings cannot be read, the other checks go on, because the settings lead only to remarks.
+        // Continue without the bucket settings if they cannot be read: they only produce informational findings.
         let buckets = client.buckets().await.unwrap_or(Json::Null);
         let mut readings = BTreeMap::new();
         for node in client.nodes() {

@@ -1,5 +1,5 @@
-//! `gramme repair`: shows how the copies of each partition compare, and starts comparisons by hand. The command asks
-//! every member for its own copies. A comparison goes on even if the command ends, because the command only watches.
+//! `gramme repair`: shows whether the replicas of each partition agree, and starts audits manually. It queries every member about its own
+//! replicas. The command only watches, so an audit continues if it exits.
 
 use crate::data::keys::named_in;
 use crate::support::failure::Failure;
@@ -25,7 +25,7 @@ enum Action {
     /// Show how each node's partitions compare with their other homes
     #[command(after_help = "Example:\n  gramme repair status")]
     Status(Look),
-    /// Compare all copies now, and repair what differs
+    /// Compare all replicas now, and repair any differences
     #[command(after_help = "Example:\n  gramme repair now --wait 120")]
     Now(Now),
     /// Reread a bucket, or everything, on all of its homes
@@ -35,7 +35,7 @@ enum Action {
 
 #[derive(Args)]
 struct Look {
-    /// Print each node's answer as JSON
+    /// Print each node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -44,10 +44,10 @@ struct Look {
 
 #[derive(Args)]
 struct Now {
-    /// How long to watch, in seconds; the comparison goes on after that
+    /// How long to wait, in seconds; the comparison continues after that
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     wait: u64,
-    /// Print each node's last answer as JSON
+    /// Print each node's last response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -59,10 +59,10 @@ struct Verify {
     /// The bucket
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     bucket: Option<String>,
-    /// Reread everything, and build all hash trees anew
+    /// Reread everything, and rebuild all Merkle trees
     #[arg(long)]
     all: bool,
-    /// Print each node's last answer as JSON
+    /// Print each node's last response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -146,11 +146,11 @@ impl Verify {
     }
 }
 
-/// The answers of the nodes.
+/// The repair status of all nodes.
 struct Told {
-    /// The answers, by the name of the node.
+    /// The responses, by node name.
     nodes: BTreeMap<String, Json>,
-    /// The addresses of the nodes that did not answer, with the reason.
+    /// The addresses of the nodes that did not respond, each with the reason.
     silent: Vec<(String, String)>,
 }
 
@@ -182,7 +182,7 @@ impl Told {
         json!({ "nodes": self.nodes.values().collect::<Vec<_>>(), "silent": silent })
     }
 
-    /// Returns how many copies have not compared equal since the last comparison was ordered.
+    /// Returns how many replicas have not been verified as equal since the last audit was requested.
     fn waiting(&self) -> u64 {
         self.nodes.values().map(copies_waiting).sum()
     }
@@ -242,7 +242,7 @@ impl Told {
     }
 }
 
-/// Returns how many copies of one node have not compared equal since the last comparison was ordered.
+/// Returns how many of one node's replicas have not been verified as equal since the last audit was requested.
 pub(crate) fn copies_waiting(status: &Json) -> u64 {
     let asked = status["asked_ms"].as_u64().unwrap_or(u64::MAX);
     let stale = |peer: &&Json| peer["verified_ms"].as_u64().is_none_or(|ago| ago > asked);
@@ -302,7 +302,6 @@ fn span(ms: u64) -> String {
     }
 }
 
-/// The time between two requests for the progress.
 const LOOK: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! `gramme ring`: shows which nodes are the homes of a key, and what each holds. If homes show the same version, they
-//! hold the same.
+//! `gramme ring`: shows a key's homes, and what each of them stores. Homes that show the same version store the same data.
 
 use crate::data::keys::{Notation, readable};
 use crate::support::failure::Failure;
@@ -15,7 +14,7 @@ use std::ffi::OsString;
     after_help = "Examples:\n  gramme ring carts u42\n  gramme ring greeting            a key of bucket default"
 )]
 pub(crate) struct Ring {
-    /// The bucket; or, if nothing follows, a key of the bucket default
+    /// The bucket; or, if it is the only argument, a key in the bucket named default
     #[arg(value_name = "BUCKET")]
     first: OsString,
     /// The key
@@ -81,7 +80,7 @@ fn holds(home: &Json) -> String {
     let each: Vec<String> = siblings
         .iter()
         .map(|sibling| match sibling["bytes"].as_u64() {
-            // A number that began with an addition has no time.
+            // A counter that was created by an increment has no timestamp.
             Some(bytes) if sibling["time"].is_null() => counted(bytes, "byte", "bytes"),
             Some(bytes) => format!("{} of {}", counted(bytes, "byte", "bytes"), word(&sibling["time"])),
             None => format!("a deletion of {}", word(&sibling["time"])),

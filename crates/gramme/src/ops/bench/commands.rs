@@ -1,4 +1,4 @@
-//! `gramme bench --commands`: one row for each workload of Redis commands.
+//! `gramme bench --commands`: runs workloads of Redis commands, and prints a row for each.
 
 use super::millis;
 use crate::support::failure::Failure;

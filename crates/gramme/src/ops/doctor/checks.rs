@@ -1,5 +1,4 @@
-//! The checks of `gramme doctor`. Each turns what the nodes report into sentences that say what is wrong and what to
-//! do.
+//! The checks of `gramme doctor`. Each turns the nodes' reports into messages that say what is wrong and what to do.
 
 use super::clocks::{self, Reading};
 use super::disk::{judge_files, judge_space};
@@ -14,8 +13,8 @@ use Verdict::{Bad, Ok as Fine, Warn};
 
 pub(super) type Found = Vec<(Verdict, String)>;
 
-/// Runs all checks on the answer to `/v1/cluster/overview`, in the order in which a person would look. A check that
-/// finds nothing wrong has one line that says so.
+/// Runs all checks on the response from `/v1/cluster/overview`, in the order in which an operator would. A check that finds nothing wrong
+/// produces one line that says so.
 pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, Reading>) -> Vec<Finding> {
     let (asked, nodes) = (&overview["asked"], overview["nodes"].as_array().map_or(&[][..], Vec::as_slice));
     let says: Vec<(&str, &Json)> = nodes
@@ -66,7 +65,7 @@ pub(super) fn all(overview: &Json, buckets: &Json, readings: &BTreeMap<String, R
         .collect()
 }
 
-/// Returns a problem of which `gramme status` warns, such as one of a node's hints, tombstones, audits or rows.
+/// Converts a problem that `gramme status` warns about, such as with a node's hints, tombstones, audits or rows.
 fn problem(problem: NodeProblem<'_>) -> (Verdict, String) {
     let is_bad = problem.node.is_none_or(|node| node["colour"] == "red" || node["state"] == "full");
     (if is_bad { Bad } else { Warn }, format!("{}: {}", problem.subject, problem.sentence))
@@ -82,7 +81,7 @@ fn homes(verdict: &Json) -> Found {
     vec![(level, word(&verdict["sentence"]))]
 }
 
-/// Finds nodes that answer us, but cannot reach each other.
+/// Finds nodes that we can reach, but that cannot reach each other.
 fn links(says: &[(&str, &Json)]) -> Found {
     let answering: BTreeSet<&str> = says.iter().map(|(name, _)| *name).collect();
     let mut found = Found::new();
@@ -161,7 +160,7 @@ fn space(name: &str, says: &Json) -> Found {
     if judged.0 == Fine { Found::new() } else { vec![judged] }
 }
 
-/// Reports the node that is closest to its memory limit. The check `nodes` says what to do about it.
+/// Reports the node that is closest to its memory limit. The `nodes` check says what to do about it.
 fn memory(statuses: &[(&str, &Json)]) -> Found {
     let measured =
         statuses.iter().filter_map(|(name, status)| Some((memory_percent(status)?, name, &status["memory"])));
@@ -228,7 +227,7 @@ fn layout(asked: &Json, members: u64) -> Found {
     found
 }
 
-/// Finds buckets in which a read may miss an acknowledged write. An operator has chosen this, so it is only a remark.
+/// Finds buckets in which a read may miss an acknowledged write. That is the operator's choice, so it is only informational.
 fn quorums(asked: &Json, buckets: &Json) -> Found {
     let n = asked["layout"]["n"].as_u64().unwrap_or(1) as usize;
     let level = |json: &Json| Level::parse(&word(json))?.resolve(n).ok();
@@ -244,7 +243,7 @@ fn quorums(asked: &Json, buckets: &Json) -> Found {
     weak.collect()
 }
 
-/// Finds keys with several values. Applications resolve them, so they are only a remark.
+/// Finds keys with several values. Applications resolve those, so this is only informational.
 fn conflicts(nodes: &[Json]) -> Found {
     let of = |(bucket, keys): (String, u64)| {
         let keys = counted(keys, "key", "keys");
@@ -295,7 +294,7 @@ mod tests {
         })
     }
 
-    /// Changes what node 1 reports, and returns the findings that are not fine.
+    /// Changes what node 1 reports, and returns the findings that are not ok.
     fn found(change: impl FnOnce(&mut Json)) -> Vec<(&'static str, Verdict, String)> {
         let node = |at: usize| json!({ "name": format!("n{at}"), "state": "up", "colour": "green", "problems": [], "says": says(at) });
         let mut overview = json!({ "asked": says(0), "nodes": [node(0), node(1), node(2), node(3)] });

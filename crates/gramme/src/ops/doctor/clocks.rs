@@ -1,5 +1,5 @@
-//! Measures how far the clocks of the nodes are apart. The node may have read its clock at any moment between the
-//! request and the answer, so the result is uncertain by half the round trip.
+//! Measures the clock skew between nodes. A node may read its clock at any time between request and response, so a reading is uncertain by
+//! half the round trip.
 
 use super::Verdict;
 use gramme_client::Client;
@@ -12,21 +12,20 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 pub(super) struct Reading {
     /// How far the node's clock is ahead, in milliseconds; negative if it is behind.
     pub(super) ahead_ms: f64,
-    /// By how much `ahead_ms` may be wrong in either direction.
+    /// The maximum error of `ahead_ms`, in either direction.
     pub(super) uncertain_ms: f64,
 }
 
 impl Reading {
-    /// Compares a clock that showed `time_ms` with ours, which showed `sent_ms` when the request was sent; the answer
-    /// came `round_trip_ms` later. Nodes report whole milliseconds, so this adds half a millisecond to the time and to
-    /// the uncertainty.
+    /// Compares a node's `time_ms` with our clock, which read `sent_ms` when the request was sent. The response arrived `round_trip_ms`
+    /// later. Nodes truncate to milliseconds, so half a millisecond is added to both the time and the uncertainty.
     fn new(time_ms: u64, sent_ms: f64, round_trip_ms: f64) -> Reading {
         let half = round_trip_ms / 2.0;
         Reading { ahead_ms: time_ms as f64 + 0.5 - (sent_ms + half), uncertain_ms: half + 0.5 }
     }
 }
 
-/// Returns the name of a node, and its clock by the fastest of a few answers; none if the node does not answer.
+/// Returns a node's name and the clock reading from the fastest of a few requests, or `None` if it does not respond.
 pub(super) async fn read(client: &Client, node: &str) -> Option<(String, Reading)> {
     let mut best: Option<(String, Reading)> = None;
     for _ in 0..LOOKS {
@@ -42,7 +41,7 @@ pub(super) async fn read(client: &Client, node: &str) -> Option<(String, Reading
     best
 }
 
-/// Judges the two clocks that are the furthest apart.
+/// Evaluates the skew between the two clocks that are furthest apart.
 pub(super) fn judge(readings: &BTreeMap<String, Reading>) -> (Verdict, String) {
     let order = |a: &(&String, &Reading), b: &(&String, &Reading)| a.1.ahead_ms.total_cmp(&b.1.ahead_ms);
     let (Some(slowest), Some(fastest)) = (readings.iter().min_by(order), readings.iter().max_by(order))
@@ -76,11 +75,9 @@ fn wall_ms() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0.0, |span| span.as_secs_f64() * 1000.0)
 }
 
-/// The largest accepted difference. A time service keeps clocks within a few milliseconds, so a larger one means that
-/// none is running.
+/// The largest acceptable skew. A time service keeps clocks within a few milliseconds, so more than this means that none is running.
 const SKEW_MS: f64 = 100.0;
-/// The number of requests to each node. The first takes longer, because it opens the connection, and only the fastest
-/// counts.
+/// Requests per node. Only the fastest counts; the first is slower because it opens the connection.
 const LOOKS: usize = 4;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Examines a data directory on this machine: how long a small write takes until it is on disk, how much space is
-//! free, and how many files a node that is started from this shell may open.
+//! Checks a data directory on this machine: its sync latency, its free space, and the open file limit of a node started from this shell.
 
 use super::{Finding, Verdict};
 use crate::support::failure::Failure;
@@ -39,7 +38,7 @@ struct Scratch {
 impl Scratch {
     fn create(dir: &Path) -> std::io::Result<Scratch> {
         let path = dir.join(format!("doctor-{}.tmp", std::process::id()));
-        // The file must be new, so that a link which another user has put there is not followed.
+        // Create the file exclusively, so as not to follow a symlink that another user has put there.
         let file = OpenOptions::new().write(true).create_new(true).open(&path)?;
         Ok(Scratch { path, file })
     }
@@ -53,8 +52,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Measures how long each of some small appends takes until it is on disk. Returns the times, the shortest first. Each
-/// append makes the file longer, as in a journal.
+/// Times a series of small synced appends, and returns the durations in ascending order. Each append grows the file, as in a journal.
 fn measure(dir: &Path) -> std::io::Result<Vec<Duration>> {
     let mut scratch = Scratch::create(dir)?;
     let start = Instant::now();
@@ -97,7 +95,7 @@ fn judge_syncs(took: &[Duration], in_memory: bool) -> (Verdict, String) {
     }
 }
 
-/// Judges whether a disk has enough free space, if the node keeps `reserve_bytes` free.
+/// Checks whether a disk has enough free space, given that the node reserves `reserve_bytes`.
 pub(super) fn judge_space(whose: &str, free_bytes: u64, bytes: u64, reserve_bytes: u64) -> (Verdict, String) {
     let free = format!("{whose} has {} of {} free", size(free_bytes), size(bytes));
     if free_bytes <= reserve_bytes {
@@ -115,7 +113,7 @@ pub(super) fn judge_space(whose: &str, free_bytes: u64, bytes: u64, reserve_byte
     }
 }
 
-/// Judges whether a node may open enough files: it needs one for each client and each table of its store.
+/// Checks a node's open file limit: it needs a file for each client, and for each table of its store.
 pub(super) fn judge_files(whose: &str, files_max: Option<u64>) -> (Verdict, String) {
     let Some(max) = files_max else { return (Verdict::Ok, format!("{whose} may open any number of files")) };
     let may = format!("{whose} may open {max} files");
@@ -129,17 +127,16 @@ pub(super) fn judge_files(whose: &str, files_max: Option<u64>) -> (Verdict, Stri
 
 const WRITES_MAX: usize = 64;
 const WRITE_BYTES: usize = 4 << 10;
-/// The time after which the measurement begins no new write.
+/// No new write starts after this time.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// A sync that takes longer than this is worth a warning. Hard disks need about this long, and solid-state disks much
-/// less.
+/// Slower syncs get a warning. Hard disks take about this long, and SSDs much less.
 const SYNC_WARN: Duration = Duration::from_millis(15);
 const SYNC_BAD: Duration = Duration::from_millis(100);
 /// The default of `storage.reserve_mb`, in bytes.
 const RESERVE_BYTES: u64 = 256 << 20;
 const FILES_BAD: u64 = 256;
 const FILES_WARN: u64 = 4096;
-/// The type that Linux reports for a file system in memory.
+/// Linux's file system type for tmpfs.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Checks the ring: changes that make no progress, and nodes or plans that wait for a decision. It uses only what the
-//! overview says of the ring (`change`).
+//! Checks the ring for stalled changes, and for nodes or plans that await a decision. It uses only the overview's `change` field.
 
 use super::Verdict;
 use super::checks::Found;
@@ -10,8 +9,8 @@ use std::collections::BTreeSet;
 
 use Verdict::{Bad, Warn};
 
-/// Finds two layouts with one number, a change that waits for a node that is down, paused transfers, nodes that have
-/// asked to join for long, and removed nodes that may be stopped.
+/// Finds two layouts with the same number, a change that is waiting for a node that is down, paused transfers, nodes that have long been
+/// asking to join, and removed nodes that can be stopped.
 pub(super) fn change(change: &Json) -> Found {
     if let Some(why) = change["error"].as_str() {
         let says = format!("the asked node does not tell how the ring changes: {why}: look at its log");
@@ -27,7 +26,7 @@ pub(super) fn change(change: &Json) -> Found {
     problems.chain(asking(layout)).chain(gone(layout)).collect()
 }
 
-/// Finds problems of the staged plan that somebody should know before committing it.
+/// Finds problems with the staged plan that an operator should know about before committing it.
 pub(super) fn plan(change: &Json) -> Found {
     let plan = &change["plan"];
     if let Some(why) = plan["error"].as_str() {
@@ -46,7 +45,7 @@ pub(super) fn plan(change: &Json) -> Found {
     warnings.map(warn).collect()
 }
 
-/// Finds nodes that have asked to join for long, but have no staged change.
+/// Finds nodes that have long been asking to join, but have no staged change.
 fn asking(layout: &Json) -> Found {
     let staged: BTreeSet<&str> =
         layout["staged"].as_array().into_iter().flatten().filter_map(|one| one["node"].as_str()).collect();
@@ -66,7 +65,7 @@ fn asking(layout: &Json) -> Found {
     asking.filter(long).map(|node| (Warn, says(node))).collect()
 }
 
-/// Finds a node that was removed, and still runs.
+/// Finds a node that was removed, but is still running.
 pub(super) fn gone(layout: &Json) -> Found {
     if layout["is_gone"] != true {
         return Found::new();
@@ -75,7 +74,7 @@ pub(super) fn gone(layout: &Json) -> Found {
     vec![(Warn, says)]
 }
 
-/// A node that has asked to join for longer than this, and has no staged change, is reported.
+/// A node is reported once it has been asking to join for this long without a staged change.
 const ASKED_MS: u64 = 600_000;
 
 #[cfg(test)]
