@@ -1,4 +1,4 @@
-//! Ring changes on paper: what is staged, what the plan for it does, and that no plan would do it with less.
+//! Tests of ring plans: staging changes, the plans for them, and that no plan could move fewer replicas.
 
 use crate::rings::{assert_laws, clusters, fair_shares, letters, member};
 use gramme_core::codec::BadBytes;
@@ -255,7 +255,7 @@ fn wishes_that_are_sound_alone_and_not_together_are_refused_by_the_plan() {
     let there = staged(&layout, [(2, Change::Leave)]).expect("three are left");
     assert!(here.merge(&there));
     assert_eq!(plan(&layout, &here), Err(BadPlan::Change(BadChange::TooFew { members: 2, n: 3 })));
-    // Whatever mends it is taken, and what would not still is, for it may be the first of two that do.
+    // A change is accepted even if it does not fix the set, since it may be the first of two that do.
     here.stage(&layout, NodeId(9), join(9).1, Stamp(5), NodeId(1)).expect("mends it");
     assert_eq!(plan(&layout, &here).expect("mended").last().members().len(), 3);
     here.clear(&layout, Stamp(6), NodeId(1)).expect("is later");
@@ -371,7 +371,7 @@ proptest! {
     fn all_nodes_that_heard_the_same_wishes_plan_the_same(cluster in clusters(), wishes in proptest::collection::vec((wish(), 0..4u64, 0..3u64), 1..8)) {
         let (members, n, q) = cluster;
         let layout = Layout::first(members, n, q.min(32)).expect("a valid cluster");
-        // Wishes are staged apart, at any stamp and by anyone; some at the same one.
+        // Each change is staged separately, with any stamp and author; some stamps are equal.
         let heard: Vec<Staged> = wishes.iter().filter_map(|((node, kind), stamp, author)| {
             let mut staged = Staged::new();
             let (node, change) = wanted(&layout, *node, *kind, 1000);
@@ -405,7 +405,7 @@ proptest! {
     }
 }
 
-/// Which member a wish is about, by its place, and what is wanted of it.
+/// A random change: the index of its member, and a number that selects its kind.
 type Wished = (usize, usize);
 
 fn wish() -> impl Strategy<Value = Wished> {
@@ -427,7 +427,7 @@ fn wanted(layout: &Layout, at: usize, kind: usize, new: u64) -> (NodeId, Change)
     }
 }
 
-/// Those wishes that can be staged one after the other.
+/// Stages the changes one after the other, skipping those that are refused.
 fn sound(layout: &Layout, wishes: &[Wished], new: u64) -> Staged {
     let mut staged = Staged::new();
     for (stamp, &(at, kind)) in (1..).zip(wishes) {
@@ -437,9 +437,8 @@ fn sound(layout: &Layout, wishes: &[Wished], new: u64) -> Staged {
     staged
 }
 
-/// What every plan owes: a chain in which each version follows the one before it and changes at most one slot of each
-/// partition, moves that say so, bytes that open, no version spread worse than its two ends, and fair shares in the
-/// end.
+/// Checks the invariants of a plan. Each version follows the previous one, changes at most one slot of each partition, matches the listed
+/// moves, and round-trips. No version spans fewer zones than both the first and the last, and the last has fair shares.
 fn assert_chain(parent: &Layout, plan: &Plan) {
     let mut last = parent;
     let spread = |version: &Layout| zones_in_the_end(parent, plan.last(), version);
@@ -475,7 +474,7 @@ fn assert_chain(parent: &Layout, plan: &Plan) {
     }
 }
 
-/// In how many zones each partition is, by the zones that members have in the end, or had if they go.
+/// The number of zones of each partition, using the members' final zones, or the former zones of those that leave.
 fn zones_in_the_end(first: &Layout, last: &Layout, version: &Layout) -> Vec<usize> {
     let zone = |&home: &NodeId| {
         let member = last.member(home).or(first.member(home)).expect("a member of one of them");
@@ -498,7 +497,7 @@ fn moves_between(before: &Layout, after: &Layout) -> usize {
     partitions(before).map(new).sum()
 }
 
-/// No assignment moves fewer: some members hold too little, and others too much, whatever is done about zones.
+/// A lower bound on the moves, from the members' deficits and surpluses alone, ignoring zones.
 fn least_by_counting(before: &Layout, after: &Layout) -> usize {
     let (mut short, mut kept) = (0, 0);
     for (id, (least, most)) in bounds(after) {
@@ -510,8 +509,8 @@ fn least_by_counting(before: &Layout, after: &Layout) -> usize {
     short.max(all - kept) as usize
 }
 
-/// The certificate that no assignment moves fewer: in the network of what could be changed about this one, no round
-/// trip saves a move (Bellman and Ford). Nodes are members, partitions, zones of partitions, and the end of all.
+/// Proves that no assignment moves fewer replicas: the residual network has no negative cycle (Bellman-Ford). Its nodes are the members,
+/// the partitions, each partition's zones, and the sink.
 fn assert_least(before: &Layout, after: &Layout) {
     assert!(moves_between(before, after) >= least_by_counting(before, after));
     let zone_of = |at: usize| after.members()[at].zone.as_str();

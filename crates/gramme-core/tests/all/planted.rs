@@ -1,10 +1,9 @@
-//! With a fault of the commit of layouts planted, the test that is there to find it fails. The fault is one for the
-//! whole process, so each test runs in a process of its own.
+//! Checks that each planted Paxos fault makes its test fail. A fault applies to the whole process, so each test runs in its own.
 
 use gramme_core::planted::{Bug, named, plant};
 use std::process::Command;
 
-/// The variable that names the fault to a process that is to run one test.
+/// The environment variable that tells a child process which fault to plant.
 const PLANT: &str = "GRAMME_PLANT";
 
 /// Faults, and tests that must fail with them.

@@ -1,4 +1,4 @@
-//! Counting answers, as a table: what was asked of whom, who answered how, and how it stands.
+//! Tests of quorum counting: a table of requests, replies and the resulting verdicts.
 
 use crate::common::cases;
 use gramme_core::bucket::{Level, LevelTooHigh};
@@ -6,7 +6,7 @@ use gramme_core::{NodeId, Quorum, Verdict};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// `A`, `B`, `C` are homes and `x`, `y` fallbacks. `?A` asks A, `+A` is its answer, `-A` its failure.
+/// `A`, `B`, `C` are homes and `x`, `y` fallbacks. `?A` is a request to A, `+A` its reply, `-A` its failure.
 fn play(need: usize, homes: usize, events: &str) -> Quorum {
     let mut quorum = Quorum::new(need, homes);
     for event in events.split_whitespace() {

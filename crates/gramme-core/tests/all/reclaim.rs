@@ -1,5 +1,5 @@
-//! What a frontier decides: which records go, which clocks shrink, which states arrive too late, and what
-//! readers see when homes have not come equally far (`docs/protocol.md#deletes`).
+//! Tests of the frontier's rules: which records are reclaimed, which clocks are stripped, which states arrive too late, and what readers
+//! see when the homes' frontiers differ (`docs/protocol.md#deletes`).
 
 use crate::common::{Replica, clock_of, dot, sibling, tombstone, values};
 use gramme_core::merkle;
@@ -54,7 +54,7 @@ fn a_tombstone_goes_once_its_whole_past_is_everywhere() {
 
 #[test]
 fn a_tombstone_stays_while_its_clock_covers_what_somebody_has_not_seen() {
-    // The delete at 2.1 covers 1.9, which one home has never seen: if it went, 1.9 would be news there.
+    // The delete at 2.1 covers 1.9, which one home has never seen: if the tombstone were reclaimed, 1.9 would be new there.
     let covered = value_at(1, 9);
     let record = covered.put(&Context::of(&covered, None), tombstone(dot(2, 1), 7));
     assert!(!reclaimable(&record, &frontier(&[(2, 1)]), 0));
@@ -69,8 +69,8 @@ fn a_tombstone_beside_a_value_stays_with_it() {
     assert_eq!(stripped.siblings(), record.siblings());
 }
 
-/// The one home let the tombstone go before the value came beside it, the other had both by then. No home drops the
-/// tombstone by itself: where the last writer wins, it decides what is read.
+/// One home reclaimed the tombstone before the concurrent value arrived, while the other had both by then. No home drops just the
+/// tombstone: in an `lww` bucket it decides what is read.
 #[test]
 fn a_tombstone_that_only_some_homes_have_beside_a_value_is_a_difference_that_audits_and_reads_end() {
     let (tombstone, value) = (deleted(), value_at(2, 1));
@@ -93,7 +93,7 @@ fn a_tombstone_that_only_some_homes_have_beside_a_value_is_a_difference_that_aud
         strip(&after, &r).is_none() && !reclaimable(&after, &r, 0),
         "and it stays for as long as the value does"
     );
-    // A home that has not come as far gives nothing back that this one has let go.
+    // A home whose frontier is behind cannot bring back what this one has reclaimed.
     let Arrival::Join(given) = admit(&alone, &both, &r, &frontier(&[(1, 2)]), 0) else {
         panic!("the value is there")
     };
@@ -135,7 +135,7 @@ fn an_expired_value_goes_like_a_tombstone_but_only_by_a_sure_time() {
     assert!(!reclaimable(&record, &Frontier::none(), expires));
     let beside = record.join(&value_at(2, 1));
     assert!(!reclaimable(&beside, &frontier(&[(1, 1), (2, 1)]), expires), "a value beside it lives");
-    // One home has let it go, the other has not come to it.
+    // One home has reclaimed it, and the other has not yet.
     let (gone, replies) =
         (Record::new(), |past| fill(&[reply(&Record::new(), &r), reply(&record, &r)], past));
     assert_eq!(replies(expires), Default::default(), "nothing is lost, and nobody is repaired");
@@ -220,8 +220,8 @@ fn a_tombstone_that_would_go_at_once_is_not_taken_from_anyone() {
 
 #[test]
 fn a_late_tombstone_is_taken_where_it_bears_that_something_here_was_overwritten() {
-    // The delete 1.2 is everywhere, and reclaimed here. Then a twin of what it had overwritten came from a hint
-    // store; another home, which still had the delete, collapsed it and made that its event 5.1.
+    // The delete 1.2 is everywhere, and reclaimed here. Then a duplicate of the write that it overwrote came from a hint store. Another
+    // home, which still had the delete, collapsed the duplicate and recorded that as its event 5.1.
     let twin = value_at(9, 1);
     let collapsed = deleted().join(&Record::from_parts(twin.clock.clone(), vec![], vec![]).expect("a clock"));
     let collapsed = collapsed.with_event(dot(5, 1));
@@ -241,8 +241,7 @@ fn a_late_tombstone_is_taken_where_it_bears_that_something_here_was_overwritten(
     assert!(is_behind(reply(&twin, &here), &filled), "a node that shows it is told");
 }
 
-/// Walk 36749: the same twin reached a home after the other home's state, which the first one had ignored. It kept the
-/// twin, and the other home did not.
+/// Walk 36749: the duplicate reached a home after it had ignored the other home's state. It kept the duplicate, and the other home did not.
 #[test]
 fn a_late_tombstone_is_taken_if_it_covers_a_write_that_may_still_arrive() {
     let (twin, here) = (value_at(9, 1), frontier(&[(1, 2)]));
@@ -287,7 +286,7 @@ fn a_read_does_not_show_what_one_home_has_reclaimed_and_a_hint_holder_still_has(
     let filled = fill(&[reply(&nothing, &home), reply(&both, &none)], 0);
     assert_eq!(filled.record.siblings().len(), 1);
     assert!(!filled.record.clock.covers(dot(1, 1)));
-    // Without a home that knows better it is what is there.
+    // Without a home whose frontier covers it, the value is returned.
     assert_eq!(values(&fill(&[reply(&zombie, &none)], 0).record), ["v"]);
 }
 
@@ -316,7 +315,7 @@ fn homes_that_stripped_at_different_moments_need_no_repair() {
     assert_eq!(values(&filled.record), ["new"]);
     assert!(!replies.iter().any(|reply| is_behind(*reply, &filled.record)));
     assert_eq!(canonical(&stripped, &r, 0), canonical(&home.record, &r, 0));
-    // What one clock says beyond another is no reason to write: all show the same.
+    // A difference in clocks alone needs no repair: readers see the same.
     let told =
         home.record.join(&Record::from_parts(clock_of(dot(3, 1)), vec![], vec![]).expect("sound parts"));
     assert!(!is_behind(reply(&home.record, &none), &told));
@@ -333,7 +332,7 @@ fn homes_equally_far_that_disagree_keep_the_value_and_say_so() {
     assert_eq!(values(&filled.record), ["v"], "a vote would lose an acknowledged write");
     assert_eq!(filled.conflicts, [dot(1, 1)]);
     assert!(is_behind(replies[0], &filled.record));
-    // The repair bears its receiver's frontier, so it is taken.
+    // The repair carries its receiver's frontier, so it is admitted.
     assert_ne!(admit(&lost, &filled.record, &r, &r, 0), Arrival::Stale);
 }
 
@@ -372,7 +371,7 @@ fn a_refilled_replica_keeps_the_tombstone_that_carries_what_only_it_knows() {
     let source = frontier(&[(1, 2)]);
     let known = deleted();
     assert_eq!(purge(&known, &Record::new(), &source, &Frontier::none()), Some(Record::new()));
-    // The replica has removed a retry's second copy, 2.7, and named the removal 3.1.
+    // The replica has removed a retry's duplicate, 2.7, and recorded the removal as 3.1.
     let removal = known.with_event(dot(2, 7)).with_event(dot(3, 1));
     assert_eq!(purge(&removal, &Record::new(), &source, &Frontier::none()), None);
 }
@@ -385,8 +384,7 @@ fn a_record_whose_siblings_were_all_overwritten_goes_like_a_tombstone() {
     assert!(!reclaimable(&Record::new(), &frontier(&[(1, 2)]), 0), "there is nothing to remove");
 }
 
-/// Walk 549 with a key lost in silence: the disk that had the overwriting value lost it.
-/// A disk has lost the row of 1.2 without an error, so 1.1, which it had overwritten, is all that is left of it.
+/// Walk 549: a disk has silently lost the row of 1.2, so 1.1, which it had overwritten, is all that is left.
 #[test]
 fn a_late_value_overwrites_nothing_here_through_the_values_beside_it() {
     let mut home = Replica::new(1);
@@ -469,7 +467,7 @@ fn strip_equivalence() {
     }
 }
 
-/// A small source of chance, the same for every run.
+/// A small deterministic random number generator.
 struct Chance(u64);
 
 impl Chance {

@@ -1,5 +1,5 @@
-//! One client write that was sent more than once (`docs/protocol.md#retries`): only one sibling stays, a late
-//! twin of an overwritten write never returns, and the order of joins and collapses does not matter.
+//! Tests of retried writes (`docs/protocol.md#retries`): only one sibling remains, a late duplicate of an overwritten write never comes
+//! back, and the order of joins and collapses does not matter.
 
 mod collapse;
 mod forgotten;
@@ -45,7 +45,7 @@ fn a_late_retry_of_an_overwritten_write_is_dropped() {
 
 #[test]
 fn a_reader_overwrites_at_a_coordinator_that_never_had_what_it_read() {
-    // The context itself names the write, so its late twin is known even there.
+    // The context itself carries the write's request id, so its late duplicate is recognised even there.
     let (mut a, mut b, mut c) = (Replica::new(1), Replica::new(2), Replica::new(3));
     a.put_as(&Context::blind(), 7, "old");
     let seen = a.read();
@@ -58,8 +58,8 @@ fn a_reader_overwrites_at_a_coordinator_that_never_had_what_it_read() {
 
 #[test]
 fn a_home_that_overwrote_what_it_never_had_still_has_to_be_told_of_it() {
-    // The first attempt is at a, and stays; the second, at b, is overwritten by b's next write. A reader of that
-    // overwrites it at a, whose record names b's events and knows nothing of what they overwrote.
+    // The first attempt is at a, and stays; the second, at b, is overwritten by b's next write. A reader of that overwrites it at a, whose
+    // record then covers b's events but does not know what they overwrote.
     let (mut a, mut b) = (Replica::new(1), Replica::new(2));
     a.put_as(&Context::blind(), 7, "first");
     let second_attempt = b.put_as(&Context::blind(), 7, "first");
@@ -86,8 +86,8 @@ fn a_home_that_overwrote_what_it_never_had_still_has_to_be_told_of_it() {
 
 #[test]
 fn a_writer_overwrites_its_own_write_while_a_twin_of_that_is_still_travelling() {
-    // Attempt one reached a and its answer was lost; attempt two was acknowledged by b, whose context the
-    // client uses at c. Neither twin may come back beside the new value.
+    // Attempt one reached a and its response was lost; attempt two was acknowledged by b, whose context the client uses at c. Neither
+    // attempt may come back next to the new value.
     let (mut a, mut b, mut c) = (Replica::new(1), Replica::new(2), Replica::new(3));
     a.put_as(&Context::blind(), 7, "first");
     let acknowledged = b.put_as(&Context::blind(), 7, "first");
@@ -101,8 +101,8 @@ fn a_writer_overwrites_its_own_write_while_a_twin_of_that_is_still_travelling() 
 
 #[test]
 fn two_writes_that_overwrote_each_other_do_not_both_vanish() {
-    // Both are tried at a and at b, which cannot reach each other; each coordinator lets the later arrival
-    // overwrite what it finds. So each write is the other's late twin.
+    // Both are tried at a and at b, which cannot reach each other; each coordinator lets the later arrival overwrite what it finds. So each
+    // write has overwritten the other.
     let (mut a, mut b) = (Replica::new(1), Replica::new(2));
     a.put_over_found(7, "first");
     a.put_over_found(8, "second");
@@ -117,7 +117,7 @@ fn two_writes_that_overwrote_each_other_do_not_both_vanish() {
 
 #[test]
 fn two_writes_that_overwrote_each_other_do_not_both_vanish_beside_a_third() {
-    // The second write's client had been shown what came between; the first overwrote what it found, late.
+    // The second write's client had read the write in between; a late retry of the first overwrote what it found.
     let (mut a, mut b) = (Replica::new(1), Replica::new(2));
     b.put_over_found(7, "first");
     b.put_as(&b.read(), 5, "between");
@@ -146,8 +146,7 @@ fn two_writes_that_overwrote_each_other_do_not_both_vanish_beside_a_third() {
 
 #[test]
 fn a_late_twin_that_overwrote_what_it_found_stays_as_its_only_trace() {
-    // The third write's own retry was answered by what is remembered of it, so its coordinator's copy was all there
-    // was.
+    // The third write's own retry was acknowledged from its remembered request id, so its coordinator had the only copy.
     let (mut a, mut b) = (Replica::new(1), Replica::new(2));
     b.put_over_found(7, "first");
     b.put_as(&b.read(), 8, "second");
@@ -157,7 +156,7 @@ fn a_late_twin_that_overwrote_what_it_found_stays_as_its_only_trace() {
     let mut both = a.record.join(&b.record);
     both.collapse_retries();
     assert_eq!(values(&both), ["first", "fourth"]);
-    // Once somebody who saw it all has overwritten it, no twin stays.
+    // Once a client that read everything has overwritten it, no duplicate remains.
     let mut c = Replica::new(3);
     c.record = both.clone();
     c.put_as(&Context::of(&both, None), 11, "last");

@@ -1,5 +1,5 @@
-//! Hybrid time: a node's stamps ascend, it steps back if it ran far ahead, it never gives a stamp twice, and
-//! a broken clock elsewhere does not drag it along.
+//! Tests of the hybrid clock: its stamps ascend, it steps back after running far ahead, it never repeats a stamp, and it does not follow
+//! another node's broken clock.
 
 use crate::common::cases;
 use gramme_core::limits::CLOCK_AHEAD_MS_MAX;
@@ -41,7 +41,7 @@ fn a_time_that_goes_back_a_little_does_not_take_stamps_back() {
     assert_eq!(after.ms(), NOW);
 }
 
-/// A node whose clock had been a day ahead went on stamping a day ahead after it was set right.
+/// A node whose system clock was a day ahead must not keep stamping a day ahead after the clock is corrected.
 #[test]
 fn a_clock_that_ran_a_day_ahead_steps_back_and_gives_no_stamp_twice() {
     let mut hlc = Hlc::default();

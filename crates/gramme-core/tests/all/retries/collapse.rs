@@ -1,4 +1,4 @@
-//! The quick way to collapse the copies of retried writes, compared with the plain rule.
+//! Compares `collapse_retries` with a naive implementation of its rule.
 
 use crate::common::{dot, sibling};
 use gramme_core::record::Spent;
@@ -54,7 +54,7 @@ fn the_quick_way_to_collapse_keeps_what_the_plain_rule_keeps() {
     assert!(removals > 1_000, "{removals} records had something to remove");
 }
 
-/// A peer may send a record with any number of siblings. To compare each with every other would take minutes.
+/// A peer may send a record with any number of siblings. Comparing all pairs would take minutes.
 #[test]
 fn a_record_with_very_many_siblings_collapses_as_one_with_few() {
     const SIBLINGS: u64 = 50_000;

@@ -1,4 +1,4 @@
-//! For how long a record remembers the writes that were overwritten.
+//! Tests of how long a record remembers overwritten writes.
 
 use crate::common::{dot, joined, sibling};
 use gramme_core::codec::encode_record;
@@ -49,7 +49,7 @@ fn what_a_node_whose_clock_is_behind_has_overwritten_is_remembered_all_the_same(
     assert!(joined.spent().len() <= 2 * SPENT_MAX);
 }
 
-/// The home was closed to writes, with a first attempt on its disk. The twin was overwritten where nobody had the
+/// The home stopped accepting writes with a first attempt on its disk. The retry was overwritten at a fallback that did not have the
 /// record.
 #[test]
 fn what_a_fallback_whose_clock_is_behind_has_overwritten_is_remembered_at_home() {
@@ -73,8 +73,8 @@ fn what_a_fallback_whose_clock_is_behind_has_overwritten_is_remembered_at_home()
 
 #[test]
 fn mentions_of_overwritten_writes_join_in_any_order() {
-    // The twins of one write bear different stamps, with another write's between them: each must be found to
-    // be a mention of the same write before the list is cut.
+    // Two attempts at one write have different stamps, with other writes between them. They must be recognised as the same write before the
+    // list is truncated.
     let mention = |request: u128, ms: u64| {
         let stamp = Stamp::from_ms(ms);
         let s = Sibling { stamp, ..sibling(dot(request as u64, 1), request, "v") };

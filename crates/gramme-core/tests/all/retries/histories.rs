@@ -1,4 +1,4 @@
-//! Random histories: joins and collapses in any order end alike.
+//! Tests with random histories that joins and collapses converge in any order.
 
 use crate::common::{Replica, cases};
 use gramme_core::{Context, Record, RequestId};
@@ -24,7 +24,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..25)
 }
 
-/// All states that ever were, of a history in which each request is written with one context, as retries are.
+/// Returns every state of a history. Each request is always written with the same context, as retries are.
 fn states(steps: &[Step]) -> Vec<Record> {
     let mut replicas = [Replica::new(1), Replica::new(2), Replica::new(3)];
     let mut contexts: Vec<Context> = Vec::new();

@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 const REQUEST: u128 = 7;
 const OVERWRITER: u128 = 8;
 
-/// Everything that may still happen, in a world of three replicas. Messages may be lost, so every prefix of
-/// an interleaving is an end of its own.
+/// A state of a model with three replicas. Messages may be lost, so every prefix of an interleaving is also a final state.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct World {
     records: [Vec<u8>; 3],
@@ -94,7 +93,7 @@ impl World {
         next
     }
 
-    /// A client reads the replicas of the bits of `of` and overwrites what it was shown, at `at`.
+    /// A client reads the replicas in `read_mask`, and overwrites what it saw at replica `at`.
     fn overwrite(&self, of: usize, at: usize) -> World {
         let shown: Vec<Record> = (0..3).filter(|i| of >> i & 1 == 1).map(|i| self.record(i)).collect();
         let mut merged = joined(&shown);
