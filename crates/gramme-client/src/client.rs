@@ -1,4 +1,4 @@
-//! The client, and its calls for keys and for the cluster.
+//! The client, with its key operations and cluster administration calls.
 
 use crate::answer::Answer;
 use crate::builder::Builder;
@@ -16,18 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The usual options of a client. [`Client::builder`] takes more.
+/// The basic options of a client. [`Client::builder`] has more.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The bearer token, if the cluster wants one.
+    /// The bearer token, if the cluster requires one.
     pub token: Option<String>,
-    /// Whether the client sends its calls to the named nodes in turn. Otherwise all calls go to the first node that
-    /// answers.
+    /// Whether calls are spread round-robin over the given nodes. Otherwise they all go to the first node that responds.
     pub spread: bool,
 }
 
-/// A client of one cluster, which talks to the nodes over HTTP. Cloning is cheap: clones share their connections and
-/// what they have learned of the nodes.
+/// An HTTP client for one cluster. Cloning is cheap: clones share their connections and their knowledge of the nodes.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) exchange: Arc<Exchange>,
@@ -35,24 +33,23 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the first of `nodes` (such as `http://127.0.0.1:7400` or `https://10.0.0.1:7400`) that answers, and
-    /// learns the other members from it, so that calls survive the loss of any node. Fails if no node answers, or the
-    /// nodes refuse the token.
+    /// Connects to the first of `nodes` that responds (such as `http://127.0.0.1:7400` or `https://10.0.0.1:7400`), and discovers the other
+    /// members from it, so that calls survive the loss of any node. Fails if no node responds, or if the token is refused.
     pub async fn connect<S: AsRef<str>>(nodes: &[S], options: Options) -> Result<Client, Error> {
         Builder::from(options).connect(nodes).await
     }
 
-    /// Makes a client that knows only `nodes`, and sends nothing before the first call.
+    /// Creates a client that knows only `nodes`, and sends nothing before its first call.
     pub fn without_asking<S: AsRef<str>>(nodes: &[S], options: Options) -> Result<Client, Error> {
         Builder::from(options).without_asking(nodes)
     }
 
-    /// Begins a client with more options, such as the authority that has signed the nodes' certificates.
+    /// Returns a builder with more options, such as the CA that signed the nodes' certificates.
     pub fn builder() -> Builder {
         Builder::default()
     }
 
-    /// Adds nodes whose addresses another node has told.
+    /// Adds the nodes that another node has reported.
     pub(crate) fn learn<'n>(&self, told: impl IntoIterator<Item = &'n Json>) {
         for http in told.into_iter().filter_map(|node| node["http"].as_str()) {
             if let Ok(base) = self.exchange.base_of(http) {
@@ -61,8 +58,8 @@ impl Client {
         }
     }
 
-    /// Learns the members from the first node that answers. A node may say that it is no member itself, because it was
-    /// removed or only asks to join. From then on it is asked last, and the next node tells.
+    /// Discovers the members from the first node that responds. That node may not be a member itself, because it was removed or has only
+    /// asked to join. It is then tried last from now on, and the next node is queried.
     pub(crate) async fn find_members(&self) -> Result<(), Error> {
         let ask = Ask::new(Method::GET, STATUS.to_string());
         let mut told = self.exchange.call(&ask).await?;
@@ -75,26 +72,25 @@ impl Client {
                 return Ok(());
             }
             self.exchange.nodes().ask_last(&node);
-            // If no member answers, this node is better than none.
+            // If no member responds, this node is better than none.
             let Ok(next) = self.exchange.call(&ask).await else { return Ok(()) };
             told = next;
         }
     }
 
-    /// Learns now which nodes are the homes of each key. Otherwise the client does so beside its first calls. Has no effect
-    /// after [`Builder::direct`] with `false`.
+    /// Fetches the ring now, rather than in the background during the first calls. Has no effect if [`Builder::direct`] was set to `false`.
     pub async fn learn_ring(&self) {
         if self.exchange.ring().is_used {
             self.exchange.learn().await;
         }
     }
 
-    /// Returns the addresses of the nodes that said that they are no members when the client connected.
+    /// Returns the addresses of the nodes that reported being non-members when the client connected.
     pub fn outside(&self) -> Vec<String> {
         self.exchange.nodes().outside()
     }
 
-    /// Returns the addresses of all known nodes. The nodes that the caller named come first.
+    /// Returns the addresses of all known nodes, starting with those that the caller gave.
     pub fn nodes(&self) -> Vec<String> {
         self.exchange.nodes().all()
     }
@@ -104,7 +100,7 @@ impl Client {
         Ok(self.get_with(bucket, key, &Read::default()).await?.0)
     }
 
-    /// Reads a key with options, and also returns which node answered and how.
+    /// Reads a key with options, and also returns details of how the read was served.
     pub async fn get_with(
         &self,
         bucket: &str,
@@ -116,8 +112,8 @@ impl Client {
         Ok((got_of(answer)?, via))
     }
 
-    /// Returns every version of a key with its name, time and author, even if there is only one. A deleted key has only
-    /// tombstones. Returns `None` if the key was never written.
+    /// Returns every sibling of a key with its id, time and coordinator, even if there is only one. A deleted key has only tombstones.
+    /// Returns `None` if the key was never written.
     pub async fn siblings(
         &self,
         bucket: &str,
@@ -168,8 +164,8 @@ impl Client {
         written(self.write(ask).await?)
     }
 
-    /// Deletes a key; returns `None` if there was nothing to delete. With a context, the call deletes exactly what the
-    /// caller has read. Without one, the node reads the key first and deletes what it finds.
+    /// Deletes a key, or returns `None` if there was nothing to delete. With a context, it deletes exactly what the caller has read.
+    /// Without one, the node reads the key first and deletes what it finds.
     pub async fn delete(
         &self,
         bucket: &str,
@@ -181,12 +177,11 @@ impl Client {
         if answer.status == StatusCode::NOT_FOUND { Ok(None) } else { written(answer).map(Some) }
     }
 
-    /// Adds to the number under a key of an `lww` bucket, and returns the sum. No number counts as 0. If several nodes add
-    /// while they cannot reach each other, each addition counts once.
+    /// Adds to the counter at a key of an `lww` bucket, and returns the new value. A missing counter counts as 0. Additions on different
+    /// sides of a network partition each count once.
     ///
-    /// The client does not repeat an addition that may have counted. It does so if [`Write::request`] names the addition:
-    /// then the nodes recognise it for 30 minutes, up to 200 of them for each key. [`Write::ttl_seconds`] is how long a
-    /// number lives that begins now.
+    /// The client does not retry an addition that may have been applied, unless [`Write::request`] gives it a request id. Nodes remember
+    /// those ids for 30 minutes, up to 200 per key. [`Write::ttl_seconds`] applies only if this addition creates the counter.
     pub async fn add(
         &self,
         bucket: &str,
@@ -199,8 +194,8 @@ impl Client {
         number.ok_or_else(|| Error::not_understood(&answer.node, "it is no number"))
     }
 
-    /// Reads a key, lets `f` make one value of all its versions (none, one or several), and writes it with their
-    /// context. If another client writes at the same moment, the next `update` resolves the siblings.
+    /// Reads a key, calls `f` to merge its siblings (none, one or several) into one value, and writes that with their context. If another
+    /// client writes concurrently, the next `update` resolves the new siblings.
     pub async fn update(
         &self,
         bucket: &str,
@@ -225,56 +220,51 @@ impl Client {
         self.put_with(bucket, key, f(&versions), &write).await
     }
 
-    /// Lists the keys of a bucket, each once, in the order of the ring. One node streams them; if it fails, another
-    /// node continues.
+    /// Lists the keys of a bucket, each once, in ring order. One node streams them; if it fails, another continues.
     pub fn list(&self, bucket: &str, listing: Listing) -> Result<List, Error> {
         List::new(self.exchange.clone(), bucket, listing)
     }
 
-    /// Returns what one node knows of the cluster, as docs/http-operators.md describes it.
+    /// Returns one node's view of the cluster; see docs/http-operators.md.
     pub async fn status(&self) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, STATUS.to_string())).await
     }
 
-    /// Returns the state of the cluster, as docs/http-operators.md describes it. One node collects it from
-    /// all the others.
+    /// Returns the health of the cluster, which one node collects from all the others; see docs/http-operators.md.
     pub async fn overview(&self) -> Result<Json, Error> {
         let mut ask = Ask::new(Method::GET, OVERVIEW.to_string());
-        // The node may need longer than usual, since it waits for members that do not answer.
+        // The node may take longer than usual, because it waits for unresponsive members.
         ask.granted = Some(OVERVIEW_TIME);
         self.json(&ask).await
     }
 
-    /// Asks only `node`, which is one of [`Client::nodes`], for its status.
+    /// Returns the status of `node`, which is one of [`Client::nodes`].
     pub async fn status_of(&self, node: &str) -> Result<Json, Error> {
         let ask = Ask::new(Method::GET, STATUS.to_string());
         json_of(self.exchange.call_at(&self.exchange.base_of(node)?, &ask).await?)
     }
 
-    /// Asks every known node for its status. Returns each node's address with its status, or with the reason why there
-    /// is none.
+    /// Queries every known node for its status. Returns each node's address with its status or error.
     pub async fn statuses(&self) -> Vec<(String, Result<Json, Error>)> {
         self.everywhere(Ask::new(Method::GET, STATUS.to_string())).await
     }
 
-    /// Asks every known node what its clients requested lately, by partition, as docs/http-operators.md describes it.
+    /// Queries every known node for its clients' recent requests per partition; see docs/http-operators.md.
     pub async fn loads(&self) -> Vec<(String, Result<Json, Error>)> {
         self.everywhere(Ask::new(Method::GET, LOAD.to_string())).await
     }
 
-    /// Asks every known node how its partitions compare with their other homes, as docs/http-operators.md describes it.
+    /// Queries every known node for how its replicas compare with those of the other homes; see docs/http-operators.md.
     pub async fn repairs(&self) -> Vec<(String, Result<Json, Error>)> {
         self.everywhere(Ask::new(Method::GET, REPAIR.to_string())).await
     }
 
-    /// Makes every known node compare all of its partitions. Returns at once, with the same answers as
-    /// [`Client::repairs`].
+    /// Makes every known node audit all of its partitions. Does not wait, and returns the same as [`Client::repairs`].
     pub async fn repair_now(&self) -> Vec<(String, Result<Json, Error>)> {
         self.everywhere(Ask::new(Method::POST, format!("{REPAIR}/now"))).await
     }
 
-    /// Makes every known node reread a bucket, or everything. Returns at once, with the same answers as
-    /// [`Client::repairs`].
+    /// Makes every known node scrub a bucket, or all its data. Does not wait, and returns the same as [`Client::repairs`].
     pub async fn repair_verify(&self, bucket: Option<&str>) -> Vec<(String, Result<Json, Error>)> {
         let query = bucket
             .map(|bucket| format!("?bucket={}", crate::request::encoded(bucket.as_bytes())))
@@ -282,35 +272,34 @@ impl Client {
         self.everywhere(Ask::new(Method::POST, format!("{REPAIR}/verify{query}"))).await
     }
 
-    /// Returns the ring as one node knows it, as docs/http-ring.md describes it: the layouts, the progress of each node,
-    /// the staged changes, and the nodes that ask to join.
+    /// Returns one node's view of the ring: the layouts, each node's progress, the staged changes, and the nodes that ask to join. See
+    /// docs/http-ring.md.
     pub async fn layout(&self) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, LAYOUT.to_string())).await
     }
 
-    /// Asks every known node for the same as [`Client::layout`]. First learns the addresses of the nodes that join or
-    /// leave.
+    /// Like [`Client::layout`], for every known node. First discovers the nodes that are joining or leaving.
     pub async fn layouts(&self) -> Vec<(String, Result<Json, Error>)> {
         self.learn_of_the_ring(&COUNTED).await;
         self.everywhere(Ask::new(Method::GET, LAYOUT.to_string())).await
     }
 
-    /// Asks only `node` for the same as [`Client::layout`].
+    /// Like [`Client::layout`], for the given `node`.
     pub async fn layout_of(&self, node: &str) -> Result<Json, Error> {
         let ask = Ask::new(Method::GET, LAYOUT.to_string());
         json_of(self.exchange.call_at(&self.exchange.base_of(node)?, &ask).await?)
     }
 
-    /// Returns all layouts that the cluster has had, oldest first, as docs/http-ring.md describes them.
+    /// Returns all layouts that the cluster has had, oldest first; see docs/http-ring.md.
     pub async fn history(&self) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, "/v1/cluster/history".to_string())).await
     }
 
-    /// Stages a change of the ring, as docs/http-ring.md describes it. Returns the same as [`Client::layout`].
+    /// Stages a ring change; see docs/http-ring.md. Returns the same as [`Client::layout`].
     pub async fn stage(&self, change: &Json) -> Result<Json, Error> {
         let mut ask = Ask::object(Method::POST, STAGED.to_string(), change)?;
         if change["lost"] == true {
-            // If the node was removed already, the members agree on this at once.
+            // If the node was already removed, this change is committed at once.
             ask.granted = Some(COMMIT_TIME);
         }
         self.json(&ask).await
@@ -321,7 +310,7 @@ impl Client {
         self.json(&Ask::new(Method::DELETE, STAGED.to_string())).await
     }
 
-    /// Returns the plan of the staged changes, as docs/http-ring.md describes it: what a commit would do.
+    /// Returns what committing the staged changes would do; see docs/http-ring.md.
     pub async fn plan(&self) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, "/v1/cluster/plan".to_string())).await
     }
@@ -334,20 +323,19 @@ impl Client {
             "/v1/cluster/commit".to_string(),
             &json!({ "hash": hash, "force": force }),
         )?;
-        // With a longer deadline, the client also waits longer before it asks a second node. Two nodes that commit at
-        // the same time would compete.
+        // A longer deadline also delays hedging. Two nodes that commit at the same time would compete.
         ask.granted = Some(COMMIT_TIME);
         self.json(&ask).await
     }
 
-    /// Commits a return to the layout that nodes read by. Returns the same as [`Client::layout`].
+    /// Commits a rollback to the read layout. Returns the same as [`Client::layout`].
     pub async fn abort(&self) -> Result<Json, Error> {
         let mut ask = Ask::new(Method::POST, "/v1/cluster/abort".to_string());
         ask.granted = Some(COMMIT_TIME);
         self.json(&ask).await
     }
 
-    /// Asks every node what it receives and hands over because the ring changes, as docs/http-ring.md describes it.
+    /// Queries every node for the data that it is receiving or handing over in a ring change; see docs/http-ring.md.
     pub async fn transfers(&self) -> Vec<(String, Result<Json, Error>)> {
         self.learn_of_the_ring(&COUNTED).await;
         self.everywhere(Ask::new(Method::GET, TRANSFERS.to_string())).await
@@ -361,8 +349,8 @@ impl Client {
         Ok(self.everywhere(ask).await)
     }
 
-    /// Adds the nodes in these lists of a layout answer to the known nodes. Some of these nodes join or leave, so the
-    /// layout that nodes read by does not have them. If no node answers, the client uses the nodes that it knows.
+    /// Adds the nodes in these lists of the layout response to the known nodes. Some are joining or leaving, and so are not in the read
+    /// layout. If the request fails, the client uses the nodes that it already knows.
     async fn learn_of_the_ring(&self, lists: &[&str]) {
         let Ok(layout) = self.layout().await else { return };
         self.learn(lists.iter().flat_map(|list| layout[*list].as_array().into_iter().flatten()));
@@ -378,15 +366,14 @@ impl Client {
             })
         });
         let mut statuses = Vec::new();
-        // `collect` starts all requests before the client waits for the first answer. A task that panicked adds no
-        // answer.
+        // `collect` starts all requests before awaiting the first. A task that panicked is omitted.
         for answer in asked.collect::<Vec<_>>() {
             statuses.extend(answer.await.ok());
         }
         statuses
     }
 
-    /// Returns the homes of a key and what each of them holds, as docs/http-operators.md describes it.
+    /// Returns the homes of a key and what each of them stores; see docs/http-operators.md.
     pub async fn ring(&self, bucket: &str, key: impl AsRef<[u8]>) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, key_path("/v1/ring", bucket, key.as_ref())?)).await
     }
@@ -403,8 +390,8 @@ fn json_of(answer: Answer) -> Result<Json, Error> {
     serde_json::from_slice(&answer.body).map_err(|e| Error::not_understood(&answer.node, e))
 }
 
-/// Returns whether the node that gave this status is not among the members that it names. A user with few rights is not
-/// told which of the members the node is.
+/// Returns whether the node that sent this status is missing from its own member list. Users with few permissions do not get the `self`
+/// field.
 fn is_outside(status: &Json) -> bool {
     let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
     !members.is_empty() && members.iter().all(|member| member["self"] == false)
@@ -415,7 +402,7 @@ fn written(answer: Answer) -> Result<Written, Error> {
 }
 
 const OVERVIEW_TIME: Duration = Duration::from_secs(3);
-/// How long a commit may take: members sync before they answer, and a plan may have several layouts.
+/// How long a commit may take: members sync before they reply, and a plan may have several layouts.
 const COMMIT_TIME: Duration = Duration::from_secs(20);
 const OVERVIEW: &str = "/v1/cluster/overview";
 const STATUS: &str = "/v1/cluster/status";

@@ -1,5 +1,5 @@
-//! The errors of calls, named by what the caller can do about them. Every error says whether the write may exist
-//! nevertheless, so that a program can decide whether to send the write again.
+//! The client's errors, classified by what the caller can do about them. Every error says whether the write may have been applied anyway,
+//! so that a program can decide whether to resend it.
 
 use crate::again::Again;
 use crate::value::Siblings;
@@ -8,35 +8,34 @@ use hyper::StatusCode;
 use std::fmt;
 use std::sync::Arc;
 
-/// A call that did not succeed. `Display` is one sentence for a person.
+/// A failed call. `Display` gives a one-sentence explanation.
 #[derive(Clone, Debug)]
 pub struct Error {
     pub(crate) kind: Kind,
     pub(crate) detail: String,
     pub(crate) outcome: Outcome,
     pub(crate) status: Option<u16>,
-    /// The kind of problem that a node has named; see `problem.rs`.
+    /// The problem type that the node reported; see `problem.rs`.
     pub(crate) problem: String,
-    /// The write that may be sent again.
+    /// The write, if it may be resent.
     pub(crate) again: Option<Arc<Again>>,
-    /// The values of a key that should have had one.
+    /// The siblings of a key that was expected to have one value.
     pub(crate) siblings: Option<Arc<Siblings>>,
 }
 
 /// The kinds of errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The client could reach none of the nodes that it knows, and has sent nothing.
+    /// No known node was reachable, so nothing was sent.
     Unreachable,
-    /// The nodes that the client asked closed the connection, did not answer in time, or could not serve the request at
-    /// the moment.
+    /// The nodes closed the connection, timed out, or were temporarily unable to serve the request.
     Unavailable,
     /// A node refused the request, as any other node would: the request is wrong, or the key did not meet its
     /// condition.
     Refused,
-    /// The client could not understand an answer. Most likely the address is not that of a Gramme node.
+    /// A response could not be parsed. Most likely the address is not that of a Gramme node.
     NotUnderstood,
-    /// An argument of the caller is not valid. The client has sent nothing.
+    /// An argument is invalid. Nothing was sent.
     Argument,
 }
 
@@ -46,23 +45,23 @@ impl Error {
         self.kind
     }
 
-    /// Returns what a failed write may have done. Reads return `not_applied`.
+    /// Returns whether a failed write may have been applied. Reads return `not_applied`.
     pub fn outcome(&self) -> Outcome {
         self.outcome
     }
 
-    /// Returns the HTTP status, if a node answered.
+    /// Returns the HTTP status, if a node responded.
     pub fn status(&self) -> Option<u16> {
         self.status
     }
 
-    /// Returns whether the same call may succeed later without a change.
+    /// Returns whether the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
         matches!(self.kind, Kind::Unreachable | Kind::Unavailable)
     }
 
-    /// Returns the values of a key that has several, if its [`crate::Bucket`] has no merge function.
-    /// [`crate::Bucket::replace`] writes one in their place.
+    /// Returns the siblings of a key, if it has several and its [`crate::Bucket`] has no merge function. Use [`crate::Bucket::replace`] to
+    /// resolve them.
     pub fn siblings(&self) -> Option<&Siblings> {
         self.siblings.as_deref()
     }
@@ -85,7 +84,7 @@ impl Error {
         }
     }
 
-    /// Returns this error as one of a read, which has written nothing.
+    /// Sets the outcome to `NotApplied`, because reads write nothing.
     pub(crate) fn of_read(self) -> Error {
         Error { outcome: Outcome::NotApplied, ..self }
     }

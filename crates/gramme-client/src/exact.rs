@@ -14,14 +14,14 @@ use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
 
 impl Client {
-    /// Lists the keys of a bucket with their values in the exact form. The values are only in [`crate::Entry::line`].
-    /// If no node within reach knows that form, the lines are those of [`Client::list`], whose values have no `type`.
+    /// Lists the keys of a bucket with their values in the exact form. The values are only in [`crate::Entry::line`]. If no reachable node
+    /// supports that form, the lines are those of [`Client::list`], whose values have no `type`.
     pub fn list_exact(&self, bucket: &str, listing: Listing) -> Result<List, Error> {
         Ok(self.list(bucket, Listing { values: true, ..listing })?.exact())
     }
 
-    /// Writes a value that is given in the exact form. `write` must have no time to live, since the value has its own.
-    /// Returns `None`, and has written nothing, if the node runs a release that does not know that form.
+    /// Writes a value that is given in the exact form. `write` must have no TTL, since the value has its own. Returns `None` without
+    /// writing if the node's release does not support that form.
     pub async fn put_exact(
         &self,
         bucket: &str,
@@ -55,7 +55,7 @@ impl Client {
     }
 }
 
-/// Whether a refusal comes from a release that does not know the exact form. All releases word it alike.
+/// Whether an error comes from a release that does not support the exact form. All such releases use the same wording.
 pub(crate) fn refuses_exact(detail: &str) -> bool {
     detail.starts_with("unknown header \"gramme-exact\"")
 }

@@ -1,15 +1,15 @@
 //! Sends a call to the nodes, in at most two attempts. An attempt ends in one of three ways:
 //!
-//! * *not sent*: there was no connection. The client tries the next node, and the attempt does not count.
-//! * *lost*: the client sent the request, and no whole answer arrived. A write may exist.
-//! * *answered*. If the node says that it serves nobody, because it is stopping, has left the cluster or only
-//!   asks to join, the attempt does not count either.
+//! - *Not sent*: there was no connection. The client tries the next node, and the attempt does not count.
+//! - *Lost*: the request was sent, but no complete response arrived. A write may have been applied.
+//! - *Answered*: a response arrived. If it says that the node serves no clients, because it is stopping, has left the cluster or has only
+//!   asked to join, the attempt does not count either.
 //!
-//! If a node is silent for too long, the client asks a second node as well, and still waits for the first. The first
-//! answer counts: a slow node may still answer before another that hangs.
+//! If a node is silent for too long, the client hedges: it also sends the request to a second node, and keeps waiting for the first. The
+//! first response wins, since a slow node may still beat one that hangs.
 //!
-//! Invariant: a second attempt carries the same request id, and `Gramme-Retry: 1` if the first may have been applied. A
-//! call fails with `maybe_applied` if any of its attempts may have been applied.
+//! Invariant: a second attempt carries the same request id, and `Gramme-Retry: 1` if the first may have been applied. A call fails with
+//! `maybe_applied` if any of its attempts may have been applied.
 
 use crate::address::{self, Scheme};
 use crate::answer::{Answer, Opened, read_whole, root_cause};
@@ -39,16 +39,16 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// The connections of a client, and what it knows of the nodes behind them.
+/// A client's connection pool, and what it knows about the nodes.
 pub(crate) struct Exchange {
     http: Http<HttpsConnector<HttpConnector>, Full<Bytes>>,
     authorization: Option<HeaderValue>,
     nodes: Mutex<Nodes>,
     ring: Mutex<Ring>,
     pub(crate) settings: Settings,
-    /// The scheme of addresses that have none, as nodes tell them.
+    /// The scheme for addresses that have none, such as those that nodes advertise.
     scheme: Scheme,
-    /// How long a call may take, if the caller has a limit.
+    /// The caller's timeout for each call, if any.
     limit: Option<Duration>,
 }
 
@@ -58,7 +58,7 @@ pub(crate) enum Ended {
     Answered(Answer),
 }
 
-/// A request that a node has not answered. It may also end because its caller gave up.
+/// Counts a request as in flight until dropped, which also covers cancelled calls.
 struct Open<'a> {
     exchange: &'a Exchange,
     node: &'a str,
@@ -70,16 +70,15 @@ impl Drop for Open<'_> {
     }
 }
 
-/// The result of a call.
 type Called = Result<Answer, Error>;
 
-/// An attempt that has not ended.
+/// An attempt in progress.
 struct Attempt<'a> {
     node: String,
     running: Pin<Box<dyn Future<Output = Ended> + Send + 'a>>,
 }
 
-/// The state of a call that has not ended.
+/// The state of a call in progress.
 #[derive(Default)]
 struct Course {
     attempts_max: usize,
@@ -144,7 +143,7 @@ impl Exchange {
         Ok(Exchange { http, authorization, nodes, ring, settings, scheme, limit })
     }
 
-    /// Returns the address of a node as [`Nodes`] has it.
+    /// Returns a node's address in the form that [`Nodes`] uses.
     pub(crate) fn base_of(&self, node: &str) -> Result<String, Error> {
         address::base_of(node, self.scheme)
     }
@@ -168,7 +167,7 @@ impl Exchange {
 
     async fn attempts(self: &Arc<Self>, ask: &Ask) -> Called {
         if ask.key.is_some() && self.ring().is_due(Instant::now()) {
-            // Beside the call, so that no call waits for the ring.
+            // In the background, so that no call waits for the ring.
             let exchange = self.clone();
             tokio::spawn(async move { exchange.learn().await });
         }
@@ -200,8 +199,7 @@ impl Exchange {
         result.map_err(|unserved| course.error(ask, unserved))
     }
 
-    /// Returns the addresses of the key's homes in the order in which a call should try them; none if the client does not
-    /// know them.
+    /// Returns the addresses of the key's homes in the order in which to try them, or none if they are unknown.
     fn homes(&self, ask: &Ask) -> Vec<String> {
         let Some(key) = &ask.key else { return Vec::new() };
         let (mut homes, read_at) = {
@@ -220,7 +218,7 @@ impl Exchange {
         homes
     }
 
-    /// Asks the nodes in `order`. The error is the last answer of a node that could not serve the call, if any.
+    /// Tries the nodes in `order`. The error is the last response of a node that could not serve the call, if any.
     async fn run(
         &self,
         ask: &Ask,
@@ -281,7 +279,7 @@ impl Exchange {
 
     async fn attempt(&self, node: &str, ask: &Ask, retry: bool, wait: Duration) -> Ended {
         let begun = Instant::now();
-        // A read that waits says nothing of how busy or how fast its node is.
+        // A long poll says nothing about its node's load or latency.
         let is_load = ask.held.is_zero();
         let ended = {
             let _open = is_load.then(|| {
@@ -292,8 +290,8 @@ impl Exchange {
         };
         match &ended {
             Ended::NotSent(_) | Ended::Lost(_) => self.failed(node),
-            // A node that is cut off from its peers answers at once that it cannot serve. If the client did not avoid
-            // this node, each call would spend a retry on it.
+            // A node that is partitioned from its peers responds at once that it cannot serve. Unless the client avoids it, every call
+            // would spend a retry on it.
             Ended::Answered(answer) if is_transient(answer) => {
                 self.nodes().failed(node, Instant::now());
                 self.ring().doubt();
@@ -314,7 +312,7 @@ impl Exchange {
         ended
     }
 
-    /// Makes one attempt, and draws no conclusions from how it ends.
+    /// Makes one attempt, without updating the node's statistics.
     pub(crate) async fn attempt_once(&self, node: &str, ask: &Ask, retry: bool, wait: Duration) -> Ended {
         let begun = Instant::now();
         match timeout(wait, self.send(node, ask, retry)).await {
@@ -328,18 +326,18 @@ impl Exchange {
         }
     }
 
-    /// Notes that a node could not be reached, or has not answered.
+    /// Records that a node was unreachable or did not respond.
     pub(crate) fn failed(&self, node: &str) {
         self.nodes().failed(node, Instant::now());
         self.ring().lost(node);
     }
 
-    /// Returns how long a call of a single attempt may take.
+    /// Returns the timeout for a call with a single attempt.
     fn wait(&self, ask: &Ask) -> Duration {
         self.limit.map_or(wait(ask), |limit| limit.min(wait(ask)))
     }
 
-    /// Asks one node and no other.
+    /// Sends a request to one specific node.
     pub(crate) async fn call_at(&self, node: &str, ask: &Ask) -> Result<Answer, Error> {
         let (kind, why) = match self.attempt(node, ask, false, self.wait(ask)).await {
             Ended::Answered(answer) => return Ok(answer),
@@ -349,7 +347,7 @@ impl Exchange {
         Err(Error::new(kind, format!("{node}: {why}"), Outcome::NotApplied, None))
     }
 
-    /// Makes one attempt at one node, and leaves the body of the answer for the caller to stream.
+    /// Makes one attempt at one node, and leaves the response's body for the caller to stream.
     pub(crate) async fn open(&self, node: &str, ask: &Ask) -> Result<Opened, String> {
         let wait = self.wait(ask);
         let opened = match timeout(wait, self.send(node, ask, false)).await {
@@ -401,7 +399,7 @@ fn sentence(kind: Kind, outcome: Outcome, ask: &Ask, met: &[String]) -> String {
     format!("{what} ({}){consequence}", met.join("; "))
 }
 
-/// The most attempts of one call that reach a node.
+/// The maximum number of attempts per call that reach a node.
 const ATTEMPTS_MAX: usize = 2;
 /// How long a connection may be idle before the client closes it. Servers keep connections longer.
 const IDLE_CONNECTION: Duration = Duration::from_secs(20);

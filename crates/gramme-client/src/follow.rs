@@ -1,5 +1,5 @@
-//! Follows a key. A node holds each read back until the key changes, and keeps nothing between two reads. So another node can go on
-//! where one fails.
+//! Follows a key by long polling. A node holds each read until the key changes, and keeps no state between reads, so another node can take
+//! over if it fails.
 
 use crate::client::Client;
 use crate::error::{Error, Kind};
@@ -10,7 +10,7 @@ use hyper::{Method, StatusCode};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The states of a key, which the caller reads one by one.
+/// The successive states of a key.
 pub struct States {
     client: Client,
     ask: Ask,
@@ -20,9 +20,9 @@ pub struct States {
 }
 
 impl Client {
-    /// Follows a key: gives what it has now, and then each new state as soon as it is written. Of quick changes it may skip some.
+    /// Follows a key: yields its current state, and then each new one as soon as it is written. Rapid changes may be skipped.
     pub fn follow(&self, bucket: &str, key: impl AsRef<[u8]>, read: &Read) -> Result<States, Error> {
-        // In a session, no node answers with an older state.
+        // A session ensures that no node returns an older state.
         let client = if self.session.is_some() { self.clone() } else { self.session("") };
         Ok(States {
             client,
@@ -34,7 +34,7 @@ impl Client {
 }
 
 impl States {
-    /// Waits for the next state. Fails if no node could serve the read for ten seconds. The caller may go on after an error, and may
+    /// Waits for the next state. Fails if no node could serve the read for ten seconds. The caller may continue after an error, and may
     /// drop the future without missing a change.
     pub async fn next(&mut self) -> Result<Got, Error> {
         let mut gives_up = None;
@@ -54,7 +54,7 @@ impl States {
         }
     }
 
-    /// Returns the state of the key if it is a new one.
+    /// Returns the key's state if it has changed.
     async fn read(&mut self, may_wait: bool) -> Result<Option<Got>, Error> {
         let mut ask = self.ask.clone();
         if let Some(tag) = self.tag.as_ref().filter(|tag| !tag.is_empty()) {
@@ -84,7 +84,7 @@ impl States {
 
 /// How long a node may wait for a change. A node that hangs delays a follower by as much.
 const WAIT: Duration = Duration::from_secs(10);
-/// How long a follower goes on while no node can serve it.
+/// How long a follower keeps retrying while no node can serve it.
 const SILENCE: Duration = Duration::from_secs(10);
-/// How soon a follower asks again if a node fails, or does not wait.
+/// The polling interval if a node fails or does not hold the read.
 const EVERY: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Asks the nodes for the ring, beside the calls; see `ring.rs`.
+//! Fetches the ring in the background; see `ring.rs`.
 
 use crate::address::is_of_use;
 use crate::answer::Answer;
@@ -13,8 +13,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl Exchange {
-    /// Asks a random node for the ring. Then asks all members that have not answered yet, to see whether their addresses
-    /// lead to them.
+    /// Fetches the ring from a random node. Then contacts all unverified members, to check that their addresses lead to them.
     pub(crate) async fn learn(self: &Arc<Self>) {
         let teller = self.teller();
         let known = self.ring().tag.clone();
@@ -43,14 +42,14 @@ impl Exchange {
                 }
             })
         });
-        // `collect` starts all requests before the client waits for the first answer.
+        // `collect` starts all requests before awaiting the first.
         for answer in asked.collect::<Vec<_>>() {
             let _ = answer.await;
         }
     }
 
-    /// Returns a random member, or the first node that is well if the client knows no member. A node that has left the
-    /// cluster would go on to tell an old ring, and no ring names it.
+    /// Returns a random member, or the first healthy node if no member is known. Members are preferred because a node that has left the
+    /// cluster would keep reporting an old ring.
     fn teller(&self) -> String {
         let members = self.ring().met();
         let mut nodes = self.nodes().order(Instant::now(), &members);

@@ -1,9 +1,9 @@
-//! The Rust client of Gramme. It uses the HTTP door. Any node takes any request, so another one can serve a call if the
-//! first fails. The client reports truthfully what a broken attempt may have done.
+//! The Rust client for Gramme, over HTTP. Any node accepts any request, so another can serve a call if the first fails. The client reports
+//! accurately what a failed attempt may have done.
 //!
-//! Invariant: one call is one write. If an attempt breaks, or the node cannot serve it, the client sends the call once
-//! more to another node, with the same request id, by which the cluster recognises it. If that attempt fails too, the
-//! call fails, and [`Error::outcome`] says whether the write may exist.
+//! Invariant: one call is one write. If an attempt breaks off, or the node cannot serve it, the client retries once at another node with
+//! the same request id, which lets the cluster deduplicate it. If that fails too, the call fails, and [`Error::outcome`] says whether the
+//! write may have been applied.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), gramme_client::Error> {
@@ -19,8 +19,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! If the nodes have certificates, name them with `https://`. The client trusts the authorities of the system, or the
-//! one that it is given:
+//! If the nodes have certificates, use `https://` addresses. The client trusts the system's CAs, or the one that you give it:
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), gramme_client::Error> {
@@ -29,11 +28,11 @@
 //! # Ok(()) }
 //! ```
 //!
-//! [`Bucket`] has values of a type of the program, and merges concurrent ones. [`Client::session`] lets a user see their own
-//! writes, whichever node answers.
+//! [`Bucket`] stores values of your own type, and merges concurrent ones. [`Client::session`] gives a user read-your-writes consistency at
+//! any node.
 //!
-//! The client retries a call at most once, and at most a tenth of its calls. It learns which nodes are the homes of a key,
-//! and asks one of them; a write goes to the node that answered the read before it. [`Builder::direct`] turns that off.
+//! The client retries a call at most once, and retries at most a tenth of its calls. It learns the ring, and sends each request to one of
+//! the key's homes; a write goes to the node that served the preceding read. [`Builder::direct`] turns this off.
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
 

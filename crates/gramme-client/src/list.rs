@@ -1,9 +1,7 @@
-//! Lists a bucket's keys as a stream that survives the loss of the node that sends it. A list follows the order of the
-//! ring, which is the same at every node. If a stream breaks, the client continues after the last key through another
-//! node.
+//! Lists a bucket's keys as a stream that survives the loss of the sending node. Keys come in ring order, which is the same at every node.
+//! If a stream breaks, the client resumes after the last key at another node.
 //!
-//! Invariant: a list has each key once. If the client cannot finish a list, the list ends with an error, never
-//! silently.
+//! Invariant: a list has each key once. A list that cannot be finished ends with an error, never silently.
 
 use crate::answer::{Opened, root_cause};
 use crate::error::{Error, Kind};
@@ -27,11 +25,11 @@ use tokio::time::timeout;
 /// The options of a list.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// The list has only keys that start with this prefix.
+    /// Lists only keys that start with this prefix.
     pub prefix: Bytes,
-    /// The list starts after this key in the order of the ring. To continue an earlier list, give its last key.
+    /// Starts after this key, in ring order. To resume an earlier list, give its last key.
     pub after: Option<Bytes>,
-    /// Whether the list has values too.
+    /// Whether to include values.
     pub values: bool,
 }
 
@@ -56,12 +54,12 @@ pub struct List {
     path: String,
     after: Option<Bytes>,
     stream: Option<Stream>,
-    /// How many attempts in a row brought no key.
+    /// The number of consecutive attempts that returned no key.
     barren: usize,
     broken: Vec<String>,
     resumed: u64,
     finished: bool,
-    /// Whether the list asks for the exact form, at nodes that know it.
+    /// Whether to request the exact form, from nodes that support it.
     exact: bool,
 }
 
@@ -144,7 +142,7 @@ impl List {
         let plain = Ask::new(Method::GET, path);
         let mut exact =
             plain.clone().header(EXACT, "1")?.consistency(Some(&format!("timeout={LARGE_READ_MS}ms")))?;
-        // The first page may have a large collection, which the node fetches before it answers.
+        // The first page may have a large collection, which the node fetches before it responds.
         exact.granted = Some(Duration::from_millis(REQUEST_MS_MAX));
         loop {
             let order = self.exchange.nodes().order(Instant::now(), &[]);
@@ -227,7 +225,7 @@ impl Stream {
     }
 }
 
-/// Reads a line, which is a key, or the problem that ends the stream.
+/// Parses a line: either a key, or the problem that ends the stream.
 fn read_line(node: &str, line: Bytes, with_values: bool) -> Result<Result<Entry, Problem>, Error> {
     let json: Json = serde_json::from_slice(&line).map_err(|e| Error::not_understood(node, e))?;
     if let Some(problem) = json.get("problem") {
@@ -259,7 +257,7 @@ async fn problem_of(opened: Opened) -> Problem {
     Problem::read(status, &serde_json::from_slice(&bytes).unwrap_or(Json::Null))
 }
 
-/// The client gives up a list after this many attempts in a row that brought no key.
+/// The client gives up after this many consecutive attempts that return no key.
 const BARREN_MAX: usize = 4;
-/// How long a node may be silent. A node that works sends a page at least this often, or says why it cannot.
+/// How long a node may be silent. A working node sends a page or an error at least this often.
 const SILENCE_MAX: Duration = Duration::from_millis(2 * REQUEST_MS);

@@ -1,19 +1,18 @@
-//! Decides which node to ask next, from the failures that this client has met. If a node fails, the client asks it last
-//! for a while, and then tries it with a single request. If the node succeeds, the client treats it like the others
-//! again. This code reads no clock: callers pass the time.
+//! Chooses which node to try next, based on the failures that this client has seen. A failed node is tried last for a while, and then
+//! probed with a single request. If that succeeds, it is treated like the others again. This code reads no clock: callers pass the time.
 //!
-//! This module also keeps the retry budget: after a first burst, a client makes at most one retry for ten calls, so
-//! that a cluster in trouble does not get twice its load.
+//! This module also keeps the retry budget: after an initial burst, a client makes at most one retry per ten calls, so that it does not
+//! double the load on a struggling cluster.
 
 use std::time::{Duration, Instant};
 
-/// Every node that this client knows, and whether it has failed lately.
+/// All nodes that this client knows, with their recent failures.
 #[derive(Debug)]
 pub(crate) struct Nodes {
     nodes: Vec<Known>,
-    /// How many of the nodes the caller named. They come first in `nodes`.
+    /// How many of the nodes the caller gave. They come first in `nodes`.
     named: usize,
-    /// The named node at which the next call starts, if calls are spread.
+    /// The round-robin position among the given nodes, if calls are spread.
     turn: usize,
     spread: bool,
     retry_tenths: u32,
@@ -24,15 +23,15 @@ struct Known {
     base: String,
     failures: u32,
     avoid_until: Option<Instant>,
-    /// Whether the node said that it is no member.
+    /// Whether the node reported that it is not a member.
     is_outside: bool,
     /// Whether the client knows the node only from the ring.
     is_of_ring: bool,
-    /// How many requests it has not answered yet.
+    /// The number of requests in flight.
     open: u64,
-    /// How long it usually takes to answer, in microseconds; 0 if the client does not know.
+    /// Its moving average latency in microseconds, or 0 if unknown.
     usual_us: u64,
-    /// When it last answered.
+    /// When it last responded.
     answered: Option<Instant>,
 }
 
@@ -54,8 +53,8 @@ impl Known {
         self.avoid_until.is_some_and(|until| now < until)
     }
 
-    /// Returns what it costs to ask this node: how long the requests take that it has, and one more. A node that was slow
-    /// long ago may be fast again, so what is known of it counts for less each second.
+    /// Estimates the cost of a request to this node: its latency times the requests in flight, including this one. The latency halves with
+    /// each idle second, because a node that was slow long ago may be fast again.
     fn cost(&self, now: Instant) -> u64 {
         let seconds = self.answered.map_or(0, |at| now.saturating_duration_since(at).as_secs());
         (self.open + 1) * (self.usual_us >> seconds.min(32)).max(1)
@@ -63,7 +62,7 @@ impl Known {
 }
 
 impl Nodes {
-    /// Makes a list of the nodes that the caller named, in order of preference.
+    /// `named` are the nodes that the caller gave, in order of preference.
     pub(crate) fn new(named: Vec<String>, spread: bool) -> Nodes {
         let mut nodes = Nodes {
             nodes: Vec::new(),
@@ -84,7 +83,7 @@ impl Nodes {
         }
     }
 
-    /// Adds a member that has answered at an address of the ring.
+    /// Adds a member that has responded at its address in the ring.
     pub(crate) fn add_member(&mut self, base: &str) {
         if self.place_of(base).is_none() {
             self.nodes.push(Known { is_of_ring: true, ..Known::new(base.to_string()) });
@@ -96,7 +95,7 @@ impl Nodes {
         self.nodes.retain(|known| !known.is_of_ring || members.contains(&known.base));
     }
 
-    /// Records that a node is no member of the cluster, and asks it after all others from now on.
+    /// Records that a node is not a member, and tries it after all others from now on.
     pub(crate) fn ask_last(&mut self, base: &str) {
         let Some(at) = self.nodes.iter().position(|known| known.base == base) else { return };
         let mut known = self.nodes.remove(at);
@@ -105,19 +104,18 @@ impl Nodes {
         self.nodes.push(known);
     }
 
-    /// Returns the nodes that are no members.
+    /// Returns the nodes that are not members.
     pub(crate) fn outside(&self) -> Vec<String> {
         self.nodes.iter().filter(|known| known.is_outside).map(|known| known.base.clone()).collect()
     }
 
-    /// Returns all nodes. The nodes that the caller named come first.
+    /// Returns all nodes, starting with those that the caller gave.
     pub(crate) fn all(&self) -> Vec<String> {
         self.nodes.iter().map(|known| known.base.clone()).collect()
     }
 
-    /// Returns the nodes in the order in which one call should try them: first `homes`, and those that failed last. Once a
-    /// failed node has been avoided for long enough, the next call that would begin with it tries it. Later calls avoid it
-    /// again until it has answered.
+    /// Returns the order in which a call should try the nodes: `homes` first, and failed nodes last. When a failed node's backoff has
+    /// ended, the next call that would start with it probes it. Later calls keep avoiding it until it responds.
     pub(crate) fn order(&mut self, now: Instant, homes: &[String]) -> Vec<String> {
         let start = if self.spread { self.turn % self.named.max(1) } else { 0 };
         self.turn = self.turn.wrapping_add(1);
@@ -134,8 +132,8 @@ impl Nodes {
         good.into_iter().chain(avoided).map(|at| self.nodes[at].base.clone()).collect()
     }
 
-    /// Takes two homes at random, and puts the one that costs less to ask first and the other one second. If the fastest
-    /// home always came first, all clients would flood it.
+    /// The power of two choices: picks two homes at random, and puts the cheaper one first and the other second. If the fastest home always
+    /// came first, all clients would flood it.
     pub(crate) fn choose(&self, homes: &mut [String], now: Instant, dice: u64) {
         if homes.len() < 2 {
             return;
@@ -153,21 +151,21 @@ impl Nodes {
         self.nodes.iter().position(|known| known.base == base)
     }
 
-    /// Records that a request is on its way to a node.
+    /// Records that a request to a node has started.
     pub(crate) fn begun(&mut self, base: &str) {
         if let Some(at) = self.place_of(base) {
             self.nodes[at].open += 1;
         }
     }
 
-    /// Records that a node has answered a request, or that the client waits for the answer no more.
+    /// Records that a request has finished or was abandoned.
     pub(crate) fn ended(&mut self, base: &str) {
         if let Some(at) = self.place_of(base) {
             self.nodes[at].open = self.nodes[at].open.saturating_sub(1);
         }
     }
 
-    /// Records how long a node took to answer a request for a key.
+    /// Records a node's latency for a key operation.
     pub(crate) fn took(&mut self, base: &str, now: Instant, time: Duration) {
         if let Some(at) = self.place_of(base) {
             let (known, us) = (&mut self.nodes[at], time.as_micros() as u64);
@@ -188,7 +186,7 @@ impl Nodes {
         }
     }
 
-    /// Records that a node did what it was asked, or refused a request that every node would refuse.
+    /// Records that a node served a request, or refused one that every node would refuse.
     pub(crate) fn answered(&mut self, base: &str) {
         if let Some(known) = self.nodes.iter_mut().find(|known| known.base == base) {
             known.failures = 0;
@@ -196,7 +194,7 @@ impl Nodes {
         }
     }
 
-    /// Sets one retry aside for a call that begins, if the budget has one.
+    /// Reserves one retry for a new call, if the budget allows.
     pub(crate) fn reserve_retry(&mut self) -> bool {
         self.retry_tenths = (self.retry_tenths + 1).min(RETRY_BURST * RETRY_COST_TENTHS);
         let granted = self.retry_tenths >= RETRY_COST_TENTHS;
@@ -206,7 +204,7 @@ impl Nodes {
         granted
     }
 
-    /// Puts back a retry that a call did not need.
+    /// Returns an unused retry to the budget.
     pub(crate) fn return_retry(&mut self) {
         self.retry_tenths = (self.retry_tenths + RETRY_COST_TENTHS).min(RETRY_BURST * RETRY_COST_TENTHS);
     }
@@ -220,11 +218,9 @@ fn avoidance(failures: u32) -> Duration {
 const RETRY_BURST: u32 = 512;
 /// The cost of a retry in the budget, in tenths of a retry. Each call earns one tenth.
 const RETRY_COST_TENTHS: u32 = 10;
-/// How long the client avoids a node after its first failure: it then asks all other nodes first. Each further failure
-/// doubles this time.
+/// The backoff after a node's first failure, during which all other nodes are tried first. Each further failure doubles it.
 const AVOID_FIRST: Duration = Duration::from_millis(500);
-/// How often [`AVOID_FIRST`] doubles at most. 500 ms doubled four times is 8 s, so the client tries a node that works
-/// again within 8 s.
+/// How many times [`BACKOFF_INITIAL`] can double. Four doublings of 500 ms give 8 s, so a recovered node is tried again within 8 s.
 const AVOID_DOUBLINGS_MAX: u32 = 4;
 
 #[cfg(test)]

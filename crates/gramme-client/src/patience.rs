@@ -1,4 +1,4 @@
-//! Decides how long the client waits for a node.
+//! The client's timeouts.
 
 use crate::request::Ask;
 use gramme_core::limits::{CLIENT_ATTEMPT_MS, REQUEST_MS};
@@ -11,7 +11,7 @@ pub(crate) fn wait(ask: &Ask) -> Duration {
     granted + ask.held + slack + transfer(ask.body.len())
 }
 
-/// How long a node may be silent before the client asks another as well; more if the caller's deadline is longer.
+/// How long a node may be silent before the client hedges to another. A longer deadline extends it.
 pub(crate) fn patience(ask: &Ask) -> Duration {
     let longer = ask.granted.unwrap_or_default().saturating_sub(Duration::from_millis(REQUEST_MS));
     Duration::from_millis(CLIENT_ATTEMPT_MS) + longer + ask.held + transfer(ask.body.len())
@@ -23,5 +23,5 @@ pub(crate) fn transfer(bytes: usize) -> Duration {
 
 /// How long the client waits beyond a server's own deadline, for the round trip.
 pub(crate) const ANSWER_SLACK_MS: u64 = 250;
-/// The speed of a slow link. The client adds the time that a body takes at this speed to every wait.
+/// The speed of a slow link. Every timeout is extended by the time that the body takes at this speed.
 const LINK_BYTES_PER_MS: u64 = 8 << 10;

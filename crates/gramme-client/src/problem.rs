@@ -1,4 +1,4 @@
-//! Reads how a node says that it has not done what it was asked.
+//! Parses a node's error responses.
 
 use crate::answer::Answer;
 use crate::error::{Error, Kind};
@@ -6,7 +6,7 @@ use gramme_core::Outcome;
 use hyper::StatusCode;
 use serde_json::Value as Json;
 
-/// The problem document (RFC 9457) that a node sends if it does not do what it was asked.
+/// The problem document (RFC 9457) that a node sends when a request fails.
 pub(crate) struct Problem {
     pub(crate) detail: String,
     pub(crate) outcome: Outcome,
@@ -20,7 +20,7 @@ impl Problem {
         Problem::read(answer.status, &serde_json::from_slice(&answer.body).unwrap_or(Json::Null))
     }
 
-    /// Returns whether the node takes no requests at all, and so has not begun this one.
+    /// Returns whether the node accepts no requests at all, and so has not started this one.
     pub(crate) fn serves_nobody(&self) -> bool {
         self.outcome == Outcome::NotApplied && self.what == "unsuitable"
     }
@@ -50,7 +50,7 @@ impl Problem {
     }
 }
 
-/// Makes the error for an answer that is no success, and for which asking a second node is not worthwhile.
+/// Builds the error for a failed response that is not worth retrying at another node.
 pub(crate) fn refusal(answer: &Answer) -> Error {
     let problem = Problem::of(answer);
     // The first attempt may have applied the write, although the second was refused.
