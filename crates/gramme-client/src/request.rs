@@ -1,4 +1,4 @@
-//! Turns calls into HTTP requests: paths, headers and the time to wait for the answer.
+//! Turns calls into HTTP requests: paths, headers and timeouts.
 
 use crate::error::Error;
 use crate::value::{ContextToken, META_PREFIX};
@@ -17,9 +17,9 @@ use std::time::Duration;
 pub struct Read {
     /// Overrides the bucket's setting, such as `r=one` or `r=all; timeout=2s`; see docs/http.md.
     pub consistency: Option<String>,
-    /// A context that the answer must include: with it, a client reads its own writes through any node.
+    /// A context that the result must include. It gives read-your-writes consistency at any node.
     pub min: Option<ContextToken>,
-    /// Asks for the steps of the request; see [`crate::Via::explain`].
+    /// Requests a trace of the request's steps; see [`crate::Via::explain`].
     pub explain: bool,
 }
 
@@ -35,15 +35,15 @@ pub struct Write {
     pub ttl_seconds: Option<u64>,
     /// Overrides the bucket's setting, such as `w=all`; see docs/http.md.
     pub consistency: Option<String>,
-    /// The condition under which the write is made. One home checks it. While that home fails, or the network is cut,
-    /// the condition may hold for two writers at once, and the cluster then keeps both writes.
+    /// The write's precondition, which one home checks. While that home is down, or during a network partition, it may hold for two writers
+    /// at once. The cluster then keeps both writes.
     pub expect: Option<Expected>,
     /// Whether copies in memory count towards W. Overrides the bucket's setting.
     pub buffered: Option<bool>,
-    /// Asks for the steps of the request; see [`crate::Via::explain`].
+    /// Requests a trace of the request's steps; see [`crate::Via::explain`].
     pub explain: bool,
-    /// The id of this write. If a program repeats a failed call with the same id, the cluster makes the write only
-    /// once. If this is `None`, the client makes an id.
+    /// The request id. If a program repeats a failed call with the same id, the cluster applies the write only once. If this is `None`, the
+    /// client generates one.
     pub request: Option<RequestId>,
 }
 
@@ -65,17 +65,17 @@ pub(crate) struct Ask {
     pub(crate) path: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    /// The deadline for the servers, if it is not the usual one.
+    /// The server-side timeout, if it is not the default.
     pub(crate) granted: Option<Duration>,
-    /// The key that the request is about. The client asks its homes first.
+    /// The request's key. The client tries its homes first.
     pub(crate) key: Option<Key>,
-    /// The id of the node that answered the read before this write. It is nearly always the fastest home (the paper, 5).
+    /// The id of the node that served the read before this write. It is nearly always the fastest home (section 5 of the paper).
     pub(crate) read_at: Option<String>,
     /// Whether an earlier call with the same request id may have been applied.
     pub(crate) retry: bool,
-    /// Whether a second attempt would be a second write.
+    /// Whether the write is not idempotent, so that a retry could apply it twice.
     pub(crate) once: bool,
-    /// How long the node may hold its answer back, until the key changes.
+    /// How long the node may hold a long poll while it waits for the key to change.
     pub(crate) held: Duration,
 }
 
@@ -95,13 +95,13 @@ impl Ask {
         }
     }
 
-    /// Makes a request about a key.
+    /// Creates a request for a key.
     fn about(method: Method, bucket: &str, key: &[u8]) -> Result<Ask, Error> {
         let path = key_path(KV, bucket, key)?;
         Ok(Ask { key: Key::new(bucket, key).ok(), ..Ask::new(method, path) })
     }
 
-    /// Makes a request whose body is a JSON object.
+    /// Creates a request with a JSON body.
     pub(crate) fn object(method: Method, path: String, object: &Json) -> Result<Ask, Error> {
         let mut ask = Ask::new(method, path).header(CONTENT_TYPE, "application/json")?;
         ask.body = object.to_string().into();
@@ -172,7 +172,7 @@ impl Ask {
         Ok(ask)
     }
 
-    /// Makes an addition to a number. Without a name the nodes cannot recognise a second attempt.
+    /// Creates an addition to a counter. Without a request id, nodes cannot detect a retry.
     pub(crate) fn add(bucket: &str, key: &[u8], by: i64, write: &Write) -> Result<Ask, Error> {
         let mut ask = Ask::write(Method::POST, bucket, key, write, Bytes::new())?;
         ask.path = format!("{}?add={by}", ask.path);
@@ -233,7 +233,7 @@ pub(crate) fn key_path(prefix: &str, bucket: &str, key: &[u8]) -> Result<String,
     Ok(format!("{prefix}/{bucket}/{}", percent_encode(key, PLAIN)))
 }
 
-/// Moves a key with slashes, or of dots alone, from a [`key_path`] into the query. In the path a proxy would decode and
+/// Moves the key of a [`key_path`] into the query if it has slashes or consists only of dots. In the path, a proxy would decode and
 /// normalize it.
 pub(crate) fn target(path: &str) -> String {
     let (key_path, query) = path.split_once('?').unwrap_or((path, ""));
@@ -277,8 +277,8 @@ fn in_proportion(consistency: Option<String>, bytes: usize) -> Option<String> {
     Some(if text.trim().is_empty() { timeout } else { format!("{text}; {timeout}") })
 }
 
-/// Returns the timeout that a consistency text grants the servers, so that the client waits at least as long. A text
-/// that the client cannot read is left to the server to refuse.
+/// Parses the server-side timeout from a consistency string, so that the client waits at least as long. Invalid strings are left for the
+/// server to refuse.
 fn timeout_in(consistency: &str) -> Option<Duration> {
     let value = consistency.split(';').find_map(|part| part.trim().strip_prefix("timeout="))?.trim();
     let (number, unit_ms) = match value.strip_suffix("ms") {
@@ -289,8 +289,8 @@ fn timeout_in(consistency: &str) -> Option<Duration> {
     Some(Duration::from_millis(ms.min(REQUEST_MS_MAX)))
 }
 
-/// The characters that are percent-encoded: all but those that RFC 3986 lets stand. The dot is encoded too, so that
-/// nobody reads a key of "." or ".." as a path.
+/// The characters to percent-encode: all except RFC 3986's unreserved ones. The dot is encoded too, so that a key of "." or ".." is not
+/// treated as a path segment.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
 
 /// How many bytes of one value a modest cluster stores in a second: a value of 16 MiB gets 4 s more.

@@ -1,30 +1,29 @@
-//! Knows which nodes are the homes of a key, as a node has told it. The client asks a home, which spares the round trip
-//! that any other node needs to ask one (the paper, 6.4). `learn.rs` asks for the ring. This code reads no clock: callers
-//! pass the time.
+//! The client's copy of the ring, which maps keys to their homes. Sending a request straight to a home saves the hop that any other node
+//! would need (section 6.4 of the paper). `learn.rs` fetches the ring. This code reads no clock: callers pass the time.
 //!
-//! The ring is a hint. If it is old, the asked node passes the request on, and the answer is the same.
+//! The ring is only an optimization. If it is stale, the node forwards the request, and the response is the same.
 //!
-//! Invariant: the client takes a member for a home only after the member has answered at its address with its own id. The
-//! addresses that nodes tell each other may lead elsewhere from the client's network.
+//! Invariant: a member is used as a home only after it has responded at its address with its own id. The addresses that nodes advertise to
+//! each other may lead elsewhere from the client's network.
 
 use gramme_core::Key;
 use gramme_core::ring::partition_of;
 use serde_json::Value as Json;
 use std::time::{Duration, Instant};
 
-/// The ring; empty as long as no node has told it.
+/// The ring; empty until a node has sent it.
 #[derive(Debug, Default)]
 pub(crate) struct Ring {
-    /// Whether the client asks for the ring at all.
+    /// Whether the client fetches the ring at all.
     pub(crate) is_used: bool,
-    /// The ETag of the answer that told the ring.
+    /// The ETag of the ring response.
     pub(crate) tag: Option<String>,
     members: Vec<Member>,
-    /// For each partition its homes in order, as places in `members`.
+    /// Each partition's homes in order, as indexes into `members`.
     homes: Vec<Vec<usize>>,
-    /// When the client asked last.
+    /// When the client last fetched the ring.
     asked: Option<Instant>,
-    /// When the client should ask next; `None` before its first call.
+    /// When the next fetch is due; `None` before the client's first call.
     due: Option<Instant>,
 }
 
@@ -35,7 +34,7 @@ struct Member {
     met: Met,
 }
 
-/// Whether a member has answered at its address.
+/// Whether a member has responded at its address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Met {
     Never,
@@ -49,8 +48,8 @@ impl Ring {
         Ring { is_used, ..Ring::default() }
     }
 
-    /// Returns whether a call should also ask for the ring, and notes that it does. The first call of a client never
-    /// asks: many programs make only one.
+    /// Returns whether a call should also fetch the ring, and records that it does. A client's first call never does, because many programs
+    /// make only one.
     pub(crate) fn is_due(&mut self, now: Instant) -> bool {
         let is_due = self.is_used && self.due.is_some_and(|due| now >= due);
         if is_due {
@@ -61,16 +60,15 @@ impl Ring {
         is_due
     }
 
-    /// Lets the client ask soon, since a call has shown that the ring may be old.
+    /// Schedules an early fetch, because a call has shown that the ring may be stale.
     pub(crate) fn doubt(&mut self) {
         if let (Some(asked), Some(due)) = (self.asked, self.due) {
             self.due = Some(due.min(asked + HURRY));
         }
     }
 
-    /// Takes over what a node has told. `base_of` returns the address of a member as the client uses it, or `None` if it
-    /// is of no use here. Nodes of older releases tell no addresses. Then the ring is empty, and the client asks any
-    /// node.
+    /// Replaces the ring with a node's response. `base_url` returns a member's address as the client uses it, or `None` if it is unusable
+    /// from here. Older releases send no addresses; the ring is then empty, and the client uses any node.
     pub(crate) fn learn(
         &mut self,
         told: &Json,
@@ -101,30 +99,29 @@ impl Ring {
         self.members.iter().map(|member| member.base.clone()).collect()
     }
 
-    /// Returns the addresses of the members that should answer for themselves.
+    /// Returns the addresses of the members that need to be verified.
     pub(crate) fn strangers(&self) -> Vec<String> {
         let strangers =
             self.members.iter().filter(|member| member.met != Met::Now && !member.base.is_empty());
         strangers.map(|member| member.base.clone()).collect()
     }
 
-    /// Notes that the node with this id has answered at this address.
+    /// Records that the node with this id responded at this address.
     pub(crate) fn meet(&mut self, base: &str, id: &str) {
         for member in self.members.iter_mut().filter(|member| member.base == base) {
             member.met = if member.id == id { Met::Now } else { Met::Never };
         }
     }
 
-    /// Notes that a call to this address failed. The client prefers the other homes until the member has answered a
-    /// question for the ring.
+    /// Records that a call to this address failed. The client prefers the other homes until the member responds to a ring request.
     pub(crate) fn lost(&mut self, base: &str) {
         let of_it = |member: &&mut Member| member.base == base && member.met == Met::Now;
         self.members.iter_mut().filter(of_it).for_each(|member| member.met = Met::Lost);
         self.doubt();
     }
 
-    /// Notes which node coordinated a write that was sent to this address. If it was another one, the asked node is no
-    /// home of the key any more.
+    /// Records which node coordinated a write that was sent to this address. If it was a different node, the addressed one is no longer a
+    /// home of the key.
     pub(crate) fn coordinated(&mut self, base: &str, id: &str) {
         if self.members.iter().any(|member| member.met == Met::Now && member.base == base && member.id != id)
         {
@@ -132,7 +129,7 @@ impl Ring {
         }
     }
 
-    /// Returns the addresses of all members that have answered.
+    /// Returns the addresses of all verified members.
     pub(crate) fn met(&self) -> Vec<String> {
         self.members
             .iter()
@@ -141,7 +138,7 @@ impl Ring {
             .collect()
     }
 
-    /// Returns the address of a member that has answered.
+    /// Returns the address of a verified member.
     pub(crate) fn base_of(&self, id: &str) -> Option<&str> {
         self.members
             .iter()
@@ -149,8 +146,8 @@ impl Ring {
             .map(|member| &*member.base)
     }
 
-    /// Returns the addresses of a key's homes that answer, in the order of the ring. If calls to all of them have failed,
-    /// returns them all: if the client went to the first node that it knows, it would flood that one.
+    /// Returns the addresses of a key's responsive homes, in ring order. If calls to all of them have failed, returns them all, because
+    /// falling back to the first known node would flood it.
     pub(crate) fn homes(&self, key: &Key) -> Vec<String> {
         if self.homes.is_empty() {
             return Vec::new();
@@ -165,9 +162,9 @@ impl Ring {
     }
 }
 
-/// How long the client goes by a ring before it asks again.
+/// How long the client uses a ring before it fetches it again.
 const AGE: Duration = Duration::from_secs(10);
-/// The least time between two questions.
+/// The minimum time between two fetches.
 const HURRY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

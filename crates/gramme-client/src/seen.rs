@@ -1,14 +1,14 @@
-//! Remembers what one user has seen, so that the user sees their own writes at any node, and in any process.
+//! Remembers the contexts that one user has seen, for read-your-writes consistency across nodes and processes.
 
 use std::collections::VecDeque;
 
-/// The contexts of the keys that a session read or wrote last, the latest at the end. A key is the end of its path, such
-/// as `carts/ann`.
+/// The contexts of the keys that a session most recently read or wrote, newest last. A key is named by the end of its path, such as
+/// `carts/ann`.
 #[derive(Debug, Default)]
 pub(crate) struct Seen(VecDeque<(String, String)>);
 
 impl Seen {
-    /// Reads a token, and leaves out what is none: the text may come from a cookie, where anything may stand.
+    /// Parses a token, and skips invalid parts: the text may come from a cookie, which can contain anything.
     pub(crate) fn of(token: &str) -> Seen {
         let mut seen = Seen::default();
         for (key, context) in token.split('&').filter_map(|part| part.split_once('=')) {
@@ -60,7 +60,7 @@ impl Seen {
 
 /// How many keys a session remembers.
 const KEYS_MAX: usize = 16;
-/// The longest token, in characters. Browsers take cookies of 4096, with their names and attributes.
+/// The maximum token length, in characters. Browsers accept cookies of 4096, including the name and attributes.
 const TOKEN_MAX: usize = 3800;
 
 #[cfg(test)]

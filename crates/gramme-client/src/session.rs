@@ -1,4 +1,4 @@
-//! How a client sends requests for keys: in a session, a read asks for a state that has what the user has seen.
+//! Sends key requests through the client's session, if it has one. A session's reads require a state that includes what the user has seen.
 
 use crate::answer::Answer;
 use crate::client::Client;
@@ -10,7 +10,7 @@ use crate::value::text;
 use hyper::{Method, StatusCode};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// What the session of a client has seen. A client without a session remembers nothing.
+/// The contexts that a client's session has seen, or `None` for a client without a session.
 #[derive(Clone, Default)]
 pub(crate) struct Session(Option<Arc<Mutex<Seen>>>);
 
@@ -31,16 +31,16 @@ impl Session {
 }
 
 impl Client {
-    /// Returns a client for one user, who sees their own writes, whichever node answers. `token` is what
-    /// [`Client::session_token`] returned, maybe in another process or to the Python client, or `""` for a new session. Keys
-    /// that the session has neither read nor written lately are read as usual.
+    /// Returns a client for one user, who reads their own writes at any node. `token` comes from [`Client::session_token`], possibly in
+    /// another process or from the Python client, or is `""` for a new session. Keys that the session has not read or written recently are
+    /// read as usual.
     pub fn session(&self, token: &str) -> Client {
         let seen = Arc::new(Mutex::new(Seen::of(token)));
         Client { exchange: self.exchange.clone(), session: Session(Some(seen)) }
     }
 
-    /// Returns what this session has seen of the last 16 keys that it read or wrote, as text that fits into a cookie. Empty
-    /// if the client is no session.
+    /// Returns the session's contexts for the last 16 keys that it read or wrote, as text that fits in a cookie. Empty if the client has no
+    /// session.
     pub fn session_token(&self) -> String {
         self.session.seen().map_or_else(String::new, |seen| seen.token())
     }
@@ -53,7 +53,7 @@ impl Client {
             ask = ask.header(MIN, least)?;
         }
         let mut answer = self.exchange.call(&ask).await?;
-        // The token of the session may be of another cluster.
+        // The session token may come from another cluster.
         if least.is_some()
             && answer.status == StatusCode::BAD_REQUEST
             && Problem::of(&answer).what == "bad_context"
@@ -68,7 +68,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// Sends a write of a key. To delete what is not there is no error.
+    /// Sends a write of a key. Deleting a missing key is not an error.
     pub(crate) async fn write(&self, ask: Ask) -> Result<Answer, Error> {
         let error = match self.exchange.call(&ask).await {
             Ok(answer)

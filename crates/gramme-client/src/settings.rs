@@ -1,4 +1,4 @@
-//! Remembers those settings of buckets that decide how the client writes to them.
+//! Caches the bucket settings that determine how the client writes.
 
 use crate::client::Client;
 use crate::error::Error;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// What the client knows of each bucket, and since when.
+/// The cached settings of each bucket, with the time when they were fetched.
 #[derive(Default)]
 pub(crate) struct Settings(Mutex<BTreeMap<String, (Instant, Rules)>>);
 
@@ -19,7 +19,7 @@ pub(crate) struct Settings(Mutex<BTreeMap<String, (Instant, Rules)>>);
 pub(crate) struct Rules {
     /// The bucket keeps concurrent values.
     pub(crate) keeps_all: bool,
-    /// The bucket keeps only the last value.
+    /// The bucket is last-write-wins.
     pub(crate) keeps_last: bool,
     pub(crate) requires_context: bool,
 }
@@ -31,7 +31,7 @@ impl Settings {
 }
 
 impl Client {
-    /// Returns how a bucket treats writes, as a node has told lately.
+    /// Returns how a bucket treats writes, from the cache if that is fresh.
     pub(crate) async fn rules(&self, bucket: &str) -> Result<Rules, Error> {
         let known = self.exchange.settings.known().get(bucket).copied();
         if let Some((_, rules)) = known.filter(|(since, _)| since.elapsed() < AGE) {
@@ -69,7 +69,7 @@ impl Client {
     }
 }
 
-/// How long the client goes by what a node has told.
+/// How long cached settings are used.
 const AGE: Duration = Duration::from_secs(10);
 /// How many buckets the client remembers.
 const BUCKETS_MAX: usize = 1000;

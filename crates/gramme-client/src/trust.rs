@@ -1,4 +1,4 @@
-//! Decides which nodes a client trusts, and says in plain words why it does not trust one.
+//! Configures which certificates a client trusts, and explains TLS failures in plain words.
 
 use crate::address::Scheme;
 use crate::error::Error;
@@ -9,15 +9,14 @@ use rustls::{CertificateError, ClientConfig, RootCertStore};
 use std::io;
 use std::sync::Arc;
 
-/// The certificates of an authority, and where they come from.
+/// A CA's certificates, and where they came from.
 #[derive(Clone)]
 pub(crate) struct Authority {
     pub(crate) pem: Vec<u8>,
     pub(crate) source: String,
 }
 
-/// Returns the TLS settings of a client. Without an authority it trusts those of the system, which are read only if a
-/// node is named with `https`.
+/// Returns a client's TLS configuration. Without a CA it trusts the system's, which are loaded only if a node uses `https`.
 pub(crate) fn config(authority: Option<&Authority>, scheme: Scheme) -> Result<ClientConfig, Error> {
     let mut roots = RootCertStore::empty();
     match authority {
@@ -39,7 +38,7 @@ pub(crate) fn config(authority: Option<&Authority>, scheme: Scheme) -> Result<Cl
         .map_err(|e| Error::argument(format!("TLS cannot be used: {e}")))?;
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     if authority.is_some() {
-        // A proxy that knows only HTTP takes the second one.
+        // A proxy that knows only HTTP selects the second protocol.
         config.alpn_protocols = vec![OWN_AUTHORITY.to_vec(), b"http/1.1".to_vec()];
     }
     Ok(config)
@@ -58,7 +57,7 @@ fn add(roots: &mut RootCertStore, authority: &Authority) -> Result<(), Error> {
     if roots.is_empty() { Err(bad("it holds no certificate".to_string())) } else { Ok(()) }
 }
 
-/// Returns why TLS with a node has failed, and what to do, if `error` comes from that.
+/// If `error` is a TLS failure, explains it and says what to do.
 pub(crate) fn fault(error: &io::Error) -> Option<String> {
     let mut error = error;
     let fault = loop {
@@ -110,7 +109,7 @@ fn plain_name(name: &str) -> &str {
 }
 
 const NO_TLS: &str = "it does not take TLS at this port: write http:// in place of https://, or see [tls] and tls.clients in the node's settings";
-/// Where programs and people give an authority.
+/// How to supply a CA, for error messages.
 const GIVE: &str = "`--ca FILE` or GRAMME_CA for `gramme`, `ca_file` in a program";
 
 #[cfg(test)]

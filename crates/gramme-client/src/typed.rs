@@ -1,5 +1,5 @@
-//! Buckets of values of one type, which are stored as JSON. If two clients write a key at the same time, the nodes keep
-//! both values until a client merges them. So the merge function belongs to the bucket, and a program writes it once.
+//! Typed buckets, whose values are stored as JSON. If two clients write a key concurrently, the nodes keep both values until a client
+//! merges them. So the merge function belongs to the bucket, and a program defines it once.
 
 use crate::client::Client;
 use crate::error::{Error, Kind};
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The keys of a bucket, whose values are of the type `T`.
+/// A bucket whose values have the type `T`.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), gramme_client::Error> {
@@ -44,19 +44,19 @@ pub struct Bucket<T> {
 type Merge<T> = Arc<dyn Fn(T, T) -> T + Send + Sync>;
 
 impl<T: Serialize + DeserializeOwned> Bucket<T> {
-    /// Returns the bucket of this name, which needs no creation.
+    /// Returns the bucket with this name. Buckets do not need to be created.
     pub fn new(client: &Client, name: &str) -> Bucket<T> {
         Bucket { client: client.clone(), name: name.to_string(), merge: None, ttl: None, consistency: None }
     }
 
-    /// Sets the function that takes two values and returns one that has all of both. Clients merge in any order, and may
-    /// merge the same value twice: the result must be the same.
+    /// Sets the function that merges two values into one that contains both. Clients merge in any order, and may merge the same value
+    /// twice, so it must be commutative, associative and idempotent.
     pub fn merge(mut self, merge: impl Fn(T, T) -> T + Send + Sync + 'static) -> Bucket<T> {
         self.merge = Some(Arc::new(merge));
         self
     }
 
-    /// Sets how many seconds the values live; 0 is for ever. Without it, the bucket's setting holds.
+    /// Sets the TTL of values in seconds; 0 means no expiry. The default is the bucket's setting.
     pub fn ttl(mut self, seconds: u64) -> Bucket<T> {
         self.ttl = Some(seconds);
         self
@@ -68,14 +68,14 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         self
     }
 
-    /// Returns the value of a key. Merges several values, and writes nothing. Without a merge function, several values
-    /// are an error that holds them; see [`Error::siblings`].
+    /// Returns the value of a key. Merges siblings, but does not write the result back. Without a merge function, siblings cause an error
+    /// that contains them; see [`Error::siblings`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
         let key = key.as_ref();
         self.merged(key, &self.read(key).await?)
     }
 
-    /// Writes a value in place of everything that the key has now.
+    /// Writes a value that replaces all of the key's current values.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: &T) -> Result<(), Error> {
         let key = key.as_ref();
         let body = self.encode(key, value)?;
@@ -88,7 +88,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         self.write(key, body, context).await
     }
 
-    /// Writes a value in place of what was read with this context, such as that of [`Error::siblings`].
+    /// Writes a value that replaces what was read with this context, such as that of [`Error::siblings`].
     pub async fn replace(
         &self,
         key: impl AsRef<[u8]>,
@@ -99,11 +99,10 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         self.write(key, self.encode(key, value)?, Some(context.clone())).await
     }
 
-    /// Reads a value, gives it to `change`, and writes and returns what that returns. If `change` returns `None`, nothing
-    /// is written, and the key keeps its value.
+    /// Reads a value, passes it to `change`, and writes and returns the result. If `change` returns `None`, nothing is written, and the key
+    /// keeps its value.
     ///
-    /// `change` runs once. If others update the key at the same time, all their changes stay, and the next read merges
-    /// them.
+    /// `change` runs once. Concurrent updates of the key are all kept, and the next read merges them.
     pub async fn update(
         &self,
         key: impl AsRef<[u8]>,
@@ -125,7 +124,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
                 Ok(()) => return Ok(Some(value)),
                 Err(error) => error,
             };
-            // Others have written so much meanwhile that the node takes no further sibling.
+            // Concurrent writers have filled the key, so the node accepts no more siblings.
             let is_crowded = matches!(&*error.problem, "too_many_siblings" | "precondition_failed");
             let Some(merge) = self.merge.as_ref().filter(|_| is_crowded && merges < MERGES_MAX) else {
                 return Err(error);
@@ -138,7 +137,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         }
     }
 
-    /// Deletes a key, and returns whether it had a value. A value that is written at the same time stays.
+    /// Deletes a key, and returns whether it had a value. A concurrently written value survives.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let key = key.as_ref();
         let mut context = None;
@@ -153,15 +152,14 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         Ok(self.client.delete(&self.name, key, &write).await?.is_some())
     }
 
-    /// Goes through all keys that begin with `prefix`, with their values, each once and in the order of the ring. If a
-    /// node fails, another one goes on.
+    /// Iterates over the keys that begin with `prefix` and their values, each once and in ring order. If a node fails, another continues.
     pub fn items(&self, prefix: impl AsRef<[u8]>) -> Result<Items<T>, Error> {
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
         let listing = Listing { prefix, values: true, ..Listing::default() };
         Ok(Items { list: self.client.list(&self.name, listing)?, bucket: self.clone() })
     }
 
-    /// Follows a key: gives its value, and then each new one as soon as it is written. Of quick changes it may skip some.
+    /// Follows a key: yields its value, and then each new one as soon as it is written. Rapid changes may be skipped.
     pub fn follow(&self, key: impl AsRef<[u8]>) -> Result<Follow<T>, Error> {
         let read = Read { consistency: self.consistency.clone(), ..Read::default() };
         let key = key.as_ref().to_vec();
@@ -173,7 +171,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         Ok(self.client.get_with(&self.name, key, &read).await?.0)
     }
 
-    /// Returns the context of everything that the key has now, and whether it has a value.
+    /// Returns the key's current context, and whether it has a value.
     async fn look(&self, key: &[u8]) -> Result<(Option<ContextToken>, bool), Error> {
         let read = Read { consistency: self.consistency.clone(), ..Read::default() };
         let answer = self.client.read(Ask::read(Method::HEAD, &self.name, key, &read)?).await?;
@@ -197,7 +195,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
         self.client.put_with(&self.name, key, body, &write).await.map(drop)
     }
 
-    /// Returns one value for all that were found.
+    /// Merges the result of a read into one value.
     fn merged(&self, key: &[u8], got: &Got) -> Result<Option<T>, Error> {
         match got {
             Got::Missing | Got::Deleted(_) => Ok(None),
@@ -209,7 +207,7 @@ impl<T: Serialize + DeserializeOwned> Bucket<T> {
     fn join(&self, key: &[u8], context: &ContextToken, siblings: &[Sibling]) -> Result<Option<T>, Error> {
         let mut bodies: Vec<&Bytes> = Vec::new();
         for body in siblings.iter().filter_map(|sibling| sibling.bytes.as_ref()) {
-            // Writers of the same value agree.
+            // Identical values do not conflict.
             if !bodies.contains(&body) {
                 bodies.push(body);
             }
@@ -273,7 +271,7 @@ impl<T> Clone for Bucket<T> {
     }
 }
 
-/// The keys of a bucket with their values, which the caller reads one by one.
+/// An async iterator over a bucket's keys and values.
 pub struct Items<T> {
     list: List,
     bucket: Bucket<T>,
@@ -292,7 +290,7 @@ impl<T: Serialize + DeserializeOwned> Items<T> {
     }
 }
 
-/// The values that a key has in the course of time, which the caller reads one by one.
+/// The successive values of a key.
 pub struct Follow<T> {
     states: States,
     key: Vec<u8>,
@@ -300,20 +298,20 @@ pub struct Follow<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Follow<T> {
-    /// Sets how soon the client asks again if a node fails, or does not wait for changes. By default that is a second.
+    /// Sets the polling interval that is used if a node fails or does not wait for changes. The default is one second.
     pub fn every(mut self, every: Duration) -> Follow<T> {
         self.states.every = every;
         self
     }
 
-    /// Waits for the next value; see [`States::next`]. `None` says that the key has no value now: more may follow.
+    /// Waits for the next value; see [`States::next`]. `None` means that the key has no value now, not that the stream has ended.
     pub async fn next(&mut self) -> Result<Option<T>, Error> {
         let got = self.states.next().await?;
         self.bucket.merged(&self.key, &got)
     }
 }
 
-/// How often one update merges its result with what others have written meanwhile.
+/// How many times one update merges its result with concurrent writes before it gives up.
 const MERGES_MAX: usize = 10;
 /// How much of a value an error shows.
 const SHOWN_BYTES: usize = 20;

@@ -1,4 +1,4 @@
-//! The client's calls for users, and for the order to use the formats of a newer release.
+//! Calls that manage users, and that upgrade the cluster to a newer release's formats.
 
 use crate::client::Client;
 use crate::error::Error;
@@ -9,18 +9,18 @@ use serde_json::Value as Json;
 use std::time::Duration;
 
 impl Client {
-    /// Returns all users, as docs/http-operators.md describes them.
+    /// Returns all users; see docs/http-operators.md.
     pub async fn users(&self) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, USERS.to_string())).await
     }
 
-    /// Returns all users for a backup: with the whole hashes of their tokens, as docs/http-operators.md describes it.
+    /// Returns all users with their full token hashes, for a backup; see docs/http-operators.md.
     pub async fn users_to_save(&self) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, format!("{USERS}?tokens=whole"))).await
     }
 
-    /// Restores users of a backup, a list of what [`Client::users_to_save`] returned. Those that the cluster has, or has
-    /// removed, stay as they are. Returns the names of both, as docs/http-operators.md describes it.
+    /// Restores users from a list that [`Client::users_to_save`] returned. Users that the cluster has, or has removed, are left unchanged.
+    /// Returns the names of the added and the unchanged ones; see docs/http-operators.md.
     pub async fn restore_users(&self, users: &[Json]) -> Result<Json, Error> {
         let body = serde_json::json!({ "users": users });
         self.json(&patient(Ask::object(Method::POST, USERS.to_string(), &body)?)).await
@@ -31,8 +31,7 @@ impl Client {
         self.json(&Ask::new(Method::GET, path(name)?)).await
     }
 
-    /// Adds or changes a user, as docs/http-operators.md describes it, and returns the user. If the change asks for a
-    /// token, the answer has it.
+    /// Adds or changes a user, and returns the user; see docs/http-operators.md. If the change requests a token, the response includes it.
     pub async fn change_user(&self, name: &str, change: &Json) -> Result<Json, Error> {
         self.json(&patient(Ask::object(Method::POST, path(name)?, change)?)).await
     }
@@ -42,19 +41,18 @@ impl Client {
         self.json(&patient(Ask::new(Method::POST, path(name)? + "/remove"))).await
     }
 
-    /// Returns which releases the nodes run, and which formats the cluster uses, as docs/http-operators.md describes it.
+    /// Returns which releases the nodes run, and which formats the cluster uses; see docs/http-operators.md.
     pub async fn upgrade_status(&self) -> Result<Json, Error> {
         self.json(&Ask::new(Method::GET, UPGRADE.to_string())).await
     }
 
-    /// Orders that the cluster uses the formats of the newest release. Returns the same as [`Client::upgrade_status`].
+    /// Switches the cluster to the newest release's formats. Returns the same as [`Client::upgrade_status`].
     pub async fn upgrade(&self) -> Result<Json, Error> {
         self.json(&patient(Ask::new(Method::POST, UPGRADE.to_string()))).await
     }
 }
 
-/// Gives a node much time, so that the client does not ask a second node as well. If two nodes changed a user at the
-/// same time, only one of the changes would stay.
+/// Sets a long timeout, so that the client does not hedge. If two nodes changed a user concurrently, only one change would survive.
 fn patient(mut ask: Ask) -> Ask {
     ask.granted = Some(CHANGE_TIME);
     ask

@@ -13,17 +13,17 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What a reader or writer has seen of one key, signed by the cluster; opaque. If the next write of that key carries
-/// this token, the write replaces exactly what was seen.
+/// An opaque token, signed by the cluster, for what a reader or writer has seen of one key. A write that carries it replaces exactly those
+/// versions.
 #[derive(Clone)]
 pub struct ContextToken {
     text: String,
-    /// The id of the node that gave this token, if this client got it. The next write goes there.
+    /// The id of the node that issued this token, if this client received it. The next write goes there.
     pub(crate) node: Option<String>,
 }
 
 impl ContextToken {
-    /// Makes a token from its text. The servers check it.
+    /// Creates a token from its text. The servers validate it.
     pub fn new(token: impl Into<String>) -> ContextToken {
         ContextToken { text: token.into(), node: None }
     }
@@ -101,7 +101,7 @@ pub struct Value {
 pub struct Siblings {
     /// The context for the write that replaces all of them.
     pub context: ContextToken,
-    /// All of the values, and tombstones among them.
+    /// All values, including tombstones.
     pub siblings: Vec<Sibling>,
 }
 
@@ -127,14 +127,14 @@ pub struct Sibling {
 pub struct Written {
     /// The context of what the writer has now seen: the given context and its own write.
     pub context: ContextToken,
-    /// Which node answered, and how.
+    /// How the write was served.
     pub via: Via,
 }
 
-/// Which node answered a call, and how.
+/// Which node served a call, and how.
 #[derive(Clone, Debug, Default)]
 pub struct Via {
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     /// Whether an earlier attempt at another node was lost or could not be served.
     pub retried: bool,
@@ -144,7 +144,7 @@ pub struct Via {
     pub acks: Option<String>,
     /// The request id, for logs.
     pub request: Option<String>,
-    /// One line per step: which node was asked, when it answered and with what. Empty unless the caller asked for it.
+    /// One line per step: which node was contacted, and when and how it replied. Empty unless the caller requested it.
     pub explain: Vec<String>,
 }
 
@@ -162,7 +162,7 @@ impl Via {
     }
 }
 
-/// Reads an answer whose body is the value itself.
+/// Parses a response whose body is the value itself.
 pub(crate) fn one(answer: Answer) -> Result<Got, Error> {
     let context = context_of(&answer)?;
     let meta = answer.headers.iter().filter_map(|(name, value)| {
@@ -177,8 +177,8 @@ pub(crate) fn one(answer: Answer) -> Result<Got, Error> {
     }))
 }
 
-/// Turns a single value into a sibling for code that takes several. Its id, time and node stay empty, since nodes send
-/// these only with several siblings.
+/// Converts a single value to a sibling, for code that takes several. Its id, time and node are empty, because nodes send those only with
+/// multiple siblings.
 pub(crate) fn lone(value: &Value) -> Sibling {
     Sibling {
         id: String::new(),
@@ -190,7 +190,7 @@ pub(crate) fn lone(value: &Value) -> Sibling {
     }
 }
 
-/// Reads the JSON form, `{context, siblings: [..]}`, which nodes send with status 409 or to a read that asked for it.
+/// Parses the JSON form, `{context, siblings: [..]}`, which nodes send with status 409 or on request.
 pub(crate) fn siblings(answer: &Answer) -> Result<Siblings, Error> {
     let json: Json =
         serde_json::from_slice(&answer.body).map_err(|e| Error::not_understood(&answer.node, e))?;
@@ -243,7 +243,7 @@ pub(crate) fn text(headers: &HeaderMap, name: HeaderName) -> Option<String> {
     headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_string)
 }
 
-/// Reads the answer to a read of a key.
+/// Parses the response to a read of a key.
 pub(crate) fn got_of(answer: Answer) -> Result<Got, Error> {
     let got = match answer.status {
         StatusCode::OK => one(answer),

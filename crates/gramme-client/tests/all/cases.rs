@@ -1,4 +1,4 @@
-//! Runs the cases of `clients/cases`, which hold the clients of all languages equal. Its README tells their form.
+//! Runs the cases in `clients/cases`, which keep the clients of all languages consistent. The README there describes the format.
 
 use crate::script::{Node, Reply, Seen, nobody};
 use gramme_client::{Bucket, Client, Error, Outcome, RequestId, Write};
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 type Urls = BTreeMap<String, String>;
-/// Those who wait until the node of this name is asked.
+/// For each node name, the replies that are held until that node gets a request.
 type Waiting = Arc<Mutex<BTreeMap<String, Vec<Sender<()>>>>>;
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn run(case: &Json) -> Vec<String> {
     caller.wrong
 }
 
-/// Returns the ring as the case has it, with the real addresses.
+/// Returns the case's ring, with the real addresses.
 fn ring_of(case: &Json, urls: &Urls) -> Option<Json> {
     let members = case["ring"]["members"].as_object()?;
     let place = |name: &Json| members.keys().position(|known| name == known).unwrap();
@@ -87,7 +87,7 @@ fn ring_of(case: &Json, urls: &Urls) -> Option<Json> {
     )
 }
 
-/// Answers the questions for the ring and for the bucket's settings.
+/// Serves requests for the ring and for the bucket's settings.
 fn aside(
     seen: &Seen,
     id: &str,
@@ -116,7 +116,7 @@ fn aside(
     }
 }
 
-/// Spells out an answer that a case has in short.
+/// Expands a case's shorthand for a response.
 fn reply(id: &str, answer: &Json, waiting: &Waiting) -> Reply {
     if answer == "hang up" {
         return Reply::HangUp;
@@ -163,7 +163,7 @@ fn reply(id: &str, answer: &Json, waiting: &Waiting) -> Reply {
     }
 }
 
-/// Returns how a request differs from what a case says of it. `names` has what `$id` and its like stand for.
+/// Returns how a request differs from what the case expects. `names` holds the values of placeholders such as `$id`.
 fn differences(
     request: &Json,
     seen: &Seen,
@@ -233,7 +233,7 @@ impl Caller {
     }
 
     async fn make(&mut self, call: &Json) {
-        // If the change of an update has not run, a program makes the whole update again.
+        // If an update's change function has not run, a program repeats the entire update.
         let is_update_again = call["call"] == "again" && self.last["call"] == "update";
         let made = if is_update_again {
             json!({ "call": "update", "key": "k", "add": self.last["add"] })
@@ -336,7 +336,7 @@ fn name_of(outcome: Outcome) -> &'static str {
     }
 }
 
-/// Makes one sorted list of two, without doubles.
+/// Merges two lists into a sorted one without duplicates.
 fn union(a: Json, b: Json) -> Json {
     let mut all: Vec<Json> = list(&a).chain(list(&b)).cloned().collect();
     all.sort_by_key(|value| value.to_string());

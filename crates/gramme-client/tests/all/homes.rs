@@ -1,4 +1,4 @@
-//! Which of a key's homes a client asks.
+//! Tests of which home a client chooses for a request.
 
 use crate::script::{Node, Reply, Seen};
 use gramme_client::{Client, Expected, Got, Write};
@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 const IDS: [&str; 3] = ["a1", "a2", "a3"];
 
-/// Three nodes of a ring with a single partition, whose homes are all of them. They repeat these answers.
+/// Starts three nodes that are all homes of the ring's only partition. Each repeats its given reply.
 fn three(replies: [fn(&str) -> Reply; 3]) -> [Node; 3] {
     let ring = Arc::new(OnceLock::new());
     let nodes = [0, 1, 2].map(|at: usize| {
