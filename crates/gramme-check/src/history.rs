@@ -1,44 +1,43 @@
-//! The history of a run: writes, reads, and what the store shows in the end.
+//! The history of a run: writes, reads, and the store's final state.
 
 use gramme_core::Outcome;
 use std::collections::BTreeMap;
 
-/// The name of one write: distinct within a history, and part of the value that the write stores.
+/// A write's id: unique within a history, and part of the value that the write stores.
 pub type Name = u64;
 
-/// A key, as a number that the maker of the history gives it.
+/// A key, as a number that the history's author assigns.
 pub type Key = u32;
 
-/// The history of a run. All times are microseconds of one clock, which may begin at any moment.
+/// The history of a run. All times are microseconds on one clock with an arbitrary origin.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// Puts and deletes, in any order.
     pub writes: Vec<Write>,
-    /// Reads that were answered, in any order.
+    /// Reads that got a response, in any order.
     pub reads: Vec<Read>,
-    /// What each key shows after all faults were healed and every home was read.
+    /// Each key's state after all faults were healed and every home was read.
     pub left: BTreeMap<Key, Left>,
 }
 
 /// How clients use a key, which decides the rules that hold for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// The store keeps concurrent values side by side.
+    /// The store keeps concurrent values as siblings.
     Siblings,
-    /// As `Siblings`, but each value is a map with all entries that its writer had read and one more, and no client
-    /// deletes the key. So the joined map never loses an entry.
+    /// Like `Siblings`, but each value is a map with all entries that its writer had read plus one more, and no client deletes the key. So
+    /// the merged map never loses an entry.
     Growing,
-    /// The last writer wins.
+    /// Last write wins.
     Last,
 }
 
-/// What a write does to the values that are there.
+/// What a write does to the existing values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Replaces the values of these writes, which its client had read, and no others.
     Replaces(Vec<Name>),
-    /// Replaces whatever its coordinator finds. This is a delete without a context, or a put without a context where
-    /// the last writer wins.
+    /// Replaces whatever its coordinator finds: a delete without a context, or a put without a context in a last-write-wins bucket.
     Supersedes,
 }
 
@@ -54,17 +53,17 @@ pub struct Write {
     pub deletes: bool,
     /// Whether the write's value expires before the history ends.
     pub expires: bool,
-    /// What the write does to the values that are there.
+    /// What the write does to the existing values.
     pub effect: Effect,
     /// The entry that the write adds to a growing map.
     pub adds: Option<(u64, u64)>,
     /// When its client sent the first attempt.
     pub invoked: u64,
-    /// When its client got the final answer, or gave up.
+    /// When its client got the final response, or gave up.
     pub returned: u64,
-    /// The outcome that its client was told, or assumes without an answer.
+    /// The outcome that its client received, or must assume without a response.
     pub outcome: Outcome,
-    /// Whether an attempt got no answer. A frozen node may have it in its sockets, and carry it out later.
+    /// Whether an attempt got no response. A frozen node may still have it in its sockets, and execute it later.
     pub left_behind: bool,
 }
 
@@ -74,30 +73,30 @@ pub struct Read {
     pub key: Key,
     /// When the client began to read.
     pub invoked: u64,
-    /// When the client got the answer.
+    /// When the client got the response.
     pub returned: u64,
-    /// Writes that the reader's token covers. The answer must show them or what replaced them.
+    /// Writes that the reader's token covers. The result must include them or what replaced them.
     pub after: Vec<Name>,
-    /// The writes whose values the client was shown.
+    /// The writes whose values the read returned.
     pub shown: Vec<Name>,
 }
 
-/// The values that a key has in the end.
+/// The final state of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Left {
     /// The writes whose values the key has. If it has a value twice, the write occurs twice.
     pub shown: Vec<Name>,
-    /// All entries of those values joined. If two values have the same entry, the greater number counts.
+    /// The merged entries of those values. If two values have the same entry, the greater number wins.
     pub entries: BTreeMap<u64, u64>,
 }
 
 impl Write {
-    /// Whether the write leaves no value in the end, even if nobody replaces it.
+    /// Whether the write leaves no final value, even if nothing replaces it.
     pub(crate) fn ends(&self) -> bool {
         self.deletes || self.expires
     }
 
-    /// Whether something of the write may exist.
+    /// Whether the write may have been applied.
     pub fn may_exist(&self) -> bool {
         self.outcome != Outcome::NotApplied
     }

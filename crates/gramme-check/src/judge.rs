@@ -1,38 +1,36 @@
-//! The rules that compare what clients were told with what the store shows in the end.
+//! The rules that compare the clients' responses with the store's final state.
 //!
-//! * **K1, lost**: in the end the value of an acknowledged write must be there, or a write must have replaced it whose
-//!   client had read it. That other write must be there itself, or be replaced in the same way, or be a delete. If it
-//!   has vanished, the first write is lost.
-//! * **K2, resurrected**: in the end the store must not show a value that an acknowledged write has replaced.
-//! * **K3, unseen**: a read with a token must not show a value that was replaced by a write which the token covers.
-//! * **K6, phantom**: the store must not show a value that no client wrote, a value whose write it refused, or a value
-//!   twice.
-//! * **Late ghosts**: once its client has got an answer or given up, a write must not replace what others write
-//!   afterwards. A node that was frozen breaks this rule if it carries out a write that had waited in its sockets.
-//! * **Shrunk**: a growing map must have every entry that an acknowledged write added.
+//! - **Lost**: the value of an acknowledged write must be in the final state, unless it was replaced by a write whose client had read it.
+//!   That write must itself be present, or be replaced in the same way, or be a delete. If it has vanished, the first write is lost.
+//! - **Resurrected**: the final state must not have a value that an acknowledged write replaced.
+//! - **Unseen**: a read with a token must not return a value that was replaced by a write that the token covers.
+//! - **Phantom**: the store must not return a value that no client wrote, a value whose write it refused, or the same value twice.
+//! - **Late ghost**: once its client has got a response or given up, a write must not replace what others write afterwards. A frozen node
+//!   breaks this rule if it executes a write that was waiting in its sockets.
+//! - **Shrunk**: a growing map must have every entry that an acknowledged write added.
 
 use crate::history::{Effect, History, Key, Kind, Left, Name, Read, Write};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The promise that the store broke.
+/// The guarantee that the store violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
-    /// K1: an acknowledged write is lost.
+    /// An acknowledged write is lost.
     Lost,
-    /// K2: a value that was replaced shows again.
+    /// A replaced value has reappeared.
     Resurrected,
-    /// K3: a read shows a value that was replaced by a write which the read's token covers.
+    /// A read returned a value that was replaced by a write that the read's token covers.
     Unseen,
-    /// K6: the store shows a value that no client wrote, a value whose write it refused, or a value twice.
+    /// The store returned a value that no client wrote, a value whose write it refused, or the same value twice.
     Phantom,
-    /// A write replaced later writes, or showed up again, after its client had got an answer or given up.
+    /// A write replaced later writes, or reappeared, after its client had got a response or given up.
     LateGhost,
     /// A growing map has lost an entry.
     Shrunk,
 }
 
 impl Promise {
-    /// Returns the promise in a word or two, for tables.
+    /// Returns a short name, for tables.
     pub fn as_str(self) -> &'static str {
         match self {
             Promise::Lost => "lost",
@@ -48,14 +46,14 @@ impl Promise {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub promise: Promise,
-    /// The key for which it was broken.
+    /// The affected key.
     pub key: Key,
-    /// What happened, in a sentence with names and times.
+    /// A description, with write ids and times.
     pub what: String,
 }
 
-/// Returns every broken promise. Deletes and puts without a context may take effect for `grace` microseconds after
-/// their client gave up on an attempt, since servers finish what they have begun until its deadline.
+/// Returns all violations. Deletes and puts without a context may take effect up to `grace` microseconds after their client gave up on an
+/// attempt, because servers keep working on a request until its deadline.
 pub fn judge(history: &History, grace: u64) -> Vec<Violation> {
     let mut of_key: BTreeMap<Key, OfKey<'_>> = BTreeMap::new();
     for write in &history.writes {
@@ -123,8 +121,8 @@ impl OfKey<'_> {
     }
 
     fn lost(&self, left: &Left, grace: u64, say: &mut impl FnMut(Promise, String)) {
-        // Finds all writes that are accounted for: begins with deletes, with expired writes, and with those whose
-        // values are there, and follows from each the writes that it replaced.
+        // Finds all writes that are accounted for. Starts with deletes, expired writes and those in the final state, and follows each to
+        // the writes that it replaced.
         let mut accounted: BTreeSet<Name> = left.shown.iter().copied().collect();
         let mut next: Vec<&Write> = self
             .writes
@@ -197,7 +195,7 @@ impl OfKey<'_> {
             }
             let replaced = self.writes.values().find(|by| by.is_acknowledged() && by.replaces(*name));
             if let (Some(by), Some(write)) = (replaced, self.writes.get(name)) {
-                // If an attempt got no answer, a node may have carried it out later. Then the value is a late ghost.
+                // If an attempt got no response, a node may have executed it later. Then the value is a late ghost.
                 let promise = if write.left_behind { Promise::LateGhost } else { Promise::Resurrected };
                 say(promise, format!("in the end {} is there, which {} had replaced", tell(write), tell(by)));
             }
@@ -236,7 +234,7 @@ impl OfKey<'_> {
         }
     }
 
-    /// The last writer must win: no acknowledged write may have begun after the winner had ended.
+    /// The last write must win: no acknowledged write may have begun after the winner ended.
     fn last_writer(&self, left: &Left, say: &mut impl FnMut(Promise, String)) {
         let acknowledged = || self.writes.values().filter(|write| write.is_acknowledged());
         if left.shown.is_empty()

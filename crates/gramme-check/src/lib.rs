@@ -1,11 +1,11 @@
-//! Checks whether a store kept its promises to clients. The checkers know only a history: writes with distinct names,
-//! what each writer had read before, and what the store shows in the end. They do not use the store's clocks, dots or
-//! tokens, so they also find a store in which these are wrong.
+//! Checks whether a store kept its guarantees to clients. The checkers see only a history: writes with unique ids, what each writer had
+//! read before, and the store's final state. They do not use the store's clocks, dots or tokens, so they also catch a store in which those
+//! are wrong.
 //!
-//! Invariant: a checker reports a broken promise only if no order of events could excuse the store.
+//! Invariant: a checker reports a violation only if no order of events could explain the history.
 //!
-//! A history may come from real processes, from the simulator, or from a person who wrote it by hand. The module
-//! [`redis`] has a workload and checkers for concurrent Redis clients.
+//! A history may come from real processes or from the simulator, or be written by hand. The [`redis`] module has a workload and checkers
+//! for concurrent Redis clients.
 #![forbid(unsafe_code)]
 
 mod history;

@@ -1,11 +1,11 @@
 //! Concurrent Redis clients and their checkers, for the simulator and for real processes.
 //!
-//! A [`Workload`] yields requests as Redis words. A driver sends them and records each as an [`Operation`].
-//! [`check_strict`] then decides whether one Redis could have given these replies. [`check_with_faults`] checks the
-//! weaker promises that hold during crashes, pauses and network partitions.
+//! A [`Workload`] yields Redis requests. A driver sends them and records each as an [`Operation`]. [`check_strict`] then decides whether a
+//! single Redis server could have given these replies. [`check_with_faults`] checks the weaker guarantees that hold during crashes, pauses
+//! and network partitions.
 //!
-//! Keys that agree up to their first `/` form a *group*. A request must stay within one group, so each group is checked
-//! by itself. All keys are absent when a history begins.
+//! Keys with the same prefix up to their first `/` form a *group*. A request must stay within one group, so each group is checked
+//! separately. All keys are absent when a history begins.
 
 mod durable;
 mod effects;

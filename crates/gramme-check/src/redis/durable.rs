@@ -1,5 +1,5 @@
-//! A read shows only what is on a disk. So unless a disk is lost, a counter or a collection that only grows never ends
-//! below a size that a client has seen, whatever became of the writes' own replies.
+//! Checks that reads return only durable data. Unless a disk is lost, a counter or collection that only grows must never end below a size
+//! that a client has read, regardless of the writes' own replies.
 
 use super::effects::{Change, Collection, effects};
 use super::history::{Anomaly, AnomalyKind, Operation, Reply, by_group};
@@ -13,7 +13,7 @@ pub fn check_reads_durable(history: &[Operation], finals: &[Operation]) -> Vec<A
         sizes.extend(words.get(1).map(String::as_str).zip(size));
     }
     for effect in history.iter().flat_map(effects) {
-        // What is sent twice may show twice for a while, in a list or in the counter of a transaction.
+        // A resent write may temporarily appear twice, in a list or in a transaction's counter.
         let only_grows = match effect.change {
             Change::Add(amount) => amount > 0 && !effect.is_in_transaction,
             Change::Insert(collection, _) => collection != Collection::List,

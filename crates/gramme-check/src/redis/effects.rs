@@ -1,5 +1,5 @@
-//! What a command has done to its keys, as far as its words and its reply tell. The checker for runs with faults
-//! reasons from these effects, since it cannot assume any order.
+//! Infers what a command did to its keys from its arguments and its reply. The checker for runs with faults reasons from these effects,
+//! because it cannot assume any order.
 
 use super::history::{Operation, Reply, Request};
 use super::model::integer;

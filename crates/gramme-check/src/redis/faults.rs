@@ -1,13 +1,13 @@
-//! The checker for runs with crashes, pauses and network partitions. Reads may be stale, two sides may both take one
-//! job, and a transaction without a reply of success may be torn. These rules remain:
+//! The checker for runs with crashes, pauses and network partitions. Reads may be stale, both sides may take the same job, and a
+//! transaction that was not acknowledged may be torn. These rules still hold:
 //!
-//! * A value that shows was written before, and its write was not `not_applied`.
-//! * In the end a collection has every acknowledged element that nobody can have removed. A list has no element more
-//!   often than it was pushed.
-//! * In the end a HyperLogLog that nobody has deleted counts every acknowledged element.
-//! * In the end a counter has every acknowledged addition once, and each uncertain one at most once. An addition in a
-//!   transaction over several keys may count twice if a process has ended.
-//! * In the end a string that nobody has deleted has a value that no acknowledged write has replaced.
+//! - Any value that is read was written earlier, by a write that was not `not_applied`.
+//! - In the end, a collection has every acknowledged element that nobody could have removed. A list has no element more often than it was
+//!   pushed.
+//! - In the end, a HyperLogLog that nobody has deleted counts every acknowledged element.
+//! - In the end, a counter includes every acknowledged addition once, and each uncertain one at most once. An addition in a multi-key
+//!   transaction may count twice if a process has crashed.
+//! - In the end, a string that nobody has deleted has a value that no acknowledged write has replaced.
 
 use super::effects::{Change, Collection, Effect, effects};
 use super::history::{Anomaly, AnomalyKind, Operation, Reply, Request, Verdict, by_group};
@@ -43,13 +43,13 @@ pub fn final_reads(history: &[Operation]) -> Vec<Request> {
     reads.into_values().collect()
 }
 
-/// Checks a history with faults against the results of its [`final_reads`]. `clock_error` is how far the clocks of two
-/// nodes may differ, in microseconds: of two writes closer than that, either may win. Use `u64::MAX` if it is unknown.
+/// Checks a history with faults against the results of its [`final_reads`]. `clock_error` is the maximum clock skew between two nodes, in
+/// microseconds: of two writes closer than that, either may win. Use `u64::MAX` if it is unknown.
 pub fn check_with_faults(history: &[Operation], finals: &[Operation], clock_error: u64) -> Verdict {
     check(history, finals, Excuses { clock_error, has_crashes: true })
 }
 
-/// Like [`check_with_faults`], for a run in which no process has ended. Then no addition may count twice.
+/// Like [`check_with_faults`], for a run in which no process has crashed. Then no addition may count twice.
 pub fn check_without_crashes(history: &[Operation], finals: &[Operation], clock_error: u64) -> Verdict {
     check(history, finals, Excuses { clock_error, has_crashes: false })
 }
@@ -292,7 +292,7 @@ fn check_collection(key: &str, effects: &[&Effect<'_>], value: &Reply) -> Option
     })
 }
 
-/// Returns whether a failed transaction that adds to several collections shows in some of them only.
+/// Returns whether a failed transaction that adds to several collections took effect in only some of them.
 fn is_torn(operation: &Operation, final_values: &BTreeMap<&str, &Reply>) -> bool {
     if !operation.has_failed() {
         return false;

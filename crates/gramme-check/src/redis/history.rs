@@ -1,4 +1,4 @@
-//! What Redis clients sent and received, and what the checkers say about it.
+//! The operations of Redis clients, and the checkers' verdicts on them.
 
 use super::scripts::Script;
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ pub enum Request {
     Pipeline(Vec<Words>),
     /// WATCH of these keys.
     Watch(Vec<String>),
-    /// MULTI, the commands, and EXEC. With `watched` it relies on the client's last WATCH: a driver that has lost that
-    /// connection answers [`Reply::NotApplied`] without sending anything.
+    /// MULTI, the commands, and EXEC. With `watched` it relies on the client's last WATCH: a driver that has lost that connection reports
+    /// [`Reply::NotApplied`] without sending anything.
     Multi {
         commands: Vec<Words>,
         watched: bool,
@@ -103,7 +103,7 @@ pub struct Operation {
     /// When the last reply came, or the client gave up.
     pub returned: u64,
     pub request: Request,
-    /// One for each command of a pipeline, and otherwise exactly one. That of a MULTI is the reply to EXEC.
+    /// One for each command of a pipeline, and otherwise exactly one. For a MULTI, it is the reply to EXEC.
     pub replies: Vec<Reply>,
 }
 
@@ -148,9 +148,9 @@ pub(super) fn by_group(history: &[Operation]) -> BTreeMap<&str, Vec<&Operation>>
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     pub anomalies: Vec<Anomaly>,
-    /// The groups in which the search for an order reached its limit. They are neither right nor wrong.
+    /// The groups in which the search for an order reached its limit, so that the result is unknown.
     pub undecided: Vec<String>,
-    /// How many transactions without a reply of success took effect in part. Faults may cause that.
+    /// How many unacknowledged transactions took partial effect, which faults can cause.
     pub torn: usize,
 }
 
@@ -170,7 +170,7 @@ pub enum AnomalyKind {
     Lost,
     /// A command took effect twice.
     Duplicated,
-    /// A value shows that nobody wrote, or whose write was `not_applied`.
+    /// A read returned a value that nobody wrote, or whose write was `not_applied`.
     Phantom,
     /// A command got an error that Redis would not give.
     UnexpectedError,

@@ -1,4 +1,4 @@
-//! One Redis, as far as the workload uses it: the reference for the strict checker.
+//! A model of a single Redis server, limited to what the workload uses. It is the strict checker's reference.
 
 use super::history::{Reply, Words};
 use super::scripts::{Call, FOLLOWED_KEYS, LOWEST_BALANCE, Script};
@@ -9,7 +9,7 @@ use std::rc::Rc;
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Model {
     entries: BTreeMap<Rc<str>, Rc<Entry>>,
-    /// For each client the keys that it watches, while none of them has changed.
+    /// Each client's watched keys, as long as none of them has changed.
     watches: BTreeMap<usize, Rc<[String]>>,
 }
 
@@ -36,8 +36,8 @@ pub(super) struct Execution {
     /// Whether the step has written a key or begun to watch one.
     pub(super) has_written: bool,
     now: Interval,
-    /// Whether a key that may or may not have expired counts as expired. Nodes differ in that, so the answer holds for
-    /// this step only.
+    /// Whether a key that may or may not have expired counts as expired. Nodes can disagree on that, so the choice applies only to this
+    /// step.
     expires_early: bool,
 }
 
@@ -112,7 +112,7 @@ impl Execution {
             ["INCRBY", key, amount] => self.add(key, integer(amount)),
             ["DECRBY", key, amount] => self.add(key, -integer(amount)),
             [name, ..] if name.starts_with("PF") || name.contains("BIT") => self.call_on_bits(words),
-            // The workload's times to live end long after the run.
+            // The workload's TTLs end long after the run.
             ["PEXPIRE", key, _] => Reply::Integer(self.entry(key).is_some().into()),
             _ => self.call_on_collection(words),
         }
@@ -244,7 +244,7 @@ impl Execution {
         }
     }
 
-    /// A stream is the list of its jobs, and its members are those that are pending.
+    /// Models a stream as the list of its jobs, with the pending ones as its members.
     fn stream_script(&mut self, call: &Call<'_>, key: &str) -> Reply {
         let entry = self.entry(key).cloned().unwrap_or_default();
         let pending = entry.members.len();

@@ -1,4 +1,4 @@
-//! What the client does when nodes break, are silent, refuse or contradict each other.
+//! Tests how the client behaves when nodes fail, hang, refuse requests or contradict each other.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should stop where it stands")]
 
@@ -345,7 +345,7 @@ async fn a_caller_may_limit_the_time_of_a_call_and_hears_that_the_write_may_exis
     assert_eq!(client.get("b", "k").await.unwrap_err().outcome(), Outcome::NotApplied);
 }
 
-/// An operator's list of nodes may begin with one that has left the cluster since.
+/// An operator's node list may start with a node that has since left the cluster.
 #[tokio::test]
 async fn a_node_that_is_no_member_is_asked_after_those_that_it_or_the_caller_names() {
     let status = |members: &str| Reply::Say(200, Vec::new(), format!(r#"{{"members":[{members}]}}"#));

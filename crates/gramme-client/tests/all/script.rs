@@ -1,4 +1,4 @@
-//! A node that says what a test tells it to, over real sockets, and remembers what it was asked.
+//! A mock node on real sockets. It follows a script of replies, and records the requests.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -9,27 +9,27 @@ use std::sync::{Arc, Mutex};
 /// What the node does with one request.
 #[derive(Clone)]
 pub(crate) enum Reply {
-    /// Answers.
+    /// Responds with this status, headers and body.
     Say(u16, Vec<(&'static str, String)>, String),
-    /// Reads the request and hangs up.
+    /// Reads the request and closes the connection.
     HangUp,
-    /// Reads the request and says nothing for as long as the client cares to wait.
+    /// Reads the request and never responds.
     Silence,
-    /// Begins a chunked answer with this and hangs up.
+    /// Starts a chunked response with this text, and closes the connection.
     Half(String),
-    /// Does the other thing when it is told to.
+    /// Waits for a signal, and then performs the inner reply.
     Held(Arc<Mutex<Receiver<()>>>, Box<Reply>),
 }
 
 impl Reply {
-    /// `reply`, once something was sent.
+    /// Delays `reply` until the returned sender signals.
     pub(crate) fn held(reply: Reply) -> (Sender<()>, Reply) {
         let (release, held) = channel();
         (release, Reply::Held(Arc::new(Mutex::new(held)), Box::new(reply)))
     }
 }
 
-/// One request as it arrived; header names in lower case.
+/// A received request, with header names in lower case.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) method: String,
@@ -49,16 +49,16 @@ pub(crate) struct Node {
     seen: Arc<Mutex<Vec<Seen>>>,
 }
 
-/// Answers requests that are no part of the script; `None` for those that are.
+/// Handles requests that are not part of the script; returns `None` for those that are.
 pub(crate) type Aside = dyn Fn(&Seen) -> Option<Reply> + Send + Sync;
 
 impl Node {
-    /// Follows `replies`, one a request; the last one is repeated.
+    /// Starts a node that uses one of `replies` per request, and repeats the last one.
     pub(crate) fn that(replies: impl IntoIterator<Item = Reply>) -> Node {
         Node::beside(Arc::new(|_| None), replies)
     }
 
-    /// Follows `replies`, and answers some requests aside.
+    /// Like [`Node::start`], but `intercept` sees each request first.
     pub(crate) fn beside(aside: Arc<Aside>, replies: impl IntoIterator<Item = Reply>) -> Node {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -79,7 +79,7 @@ impl Node {
     }
 }
 
-/// Two addresses at which nobody listens: port 1 is the system's, and unused for decades.
+/// Two addresses at which nothing listens: port 1 is reserved, and has been unused for decades.
 pub(crate) fn nobody() -> [String; 2] {
     ["http://127.0.0.1:1".to_string(), "http://127.0.0.2:1".to_string()]
 }
@@ -110,7 +110,7 @@ fn serve(
         match reply {
             Reply::HangUp | Reply::Held(..) => return None,
             Reply::Silence => {
-                // The client's end of the connection, when it gives up, ends this read.
+                // This read returns when the client gives up and closes the connection.
                 let _ = reader.read(&mut [0; 1]);
                 return None;
             }
