@@ -1,29 +1,29 @@
-//! Remembers which values a key may have, from what the clients were told of their writes.
+//! Verifies that acknowledged writes survive, by tracking which values each key may have.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Clocks of nodes may differ by this much. So of two writes that follow each other more closely, either may win.
+/// The maximum clock skew between nodes. Of two writes closer than this, either may win.
 const CLOCKS_AGREE: Duration = Duration::from_millis(500);
 
-/// Which writes each key may show.
+/// The writes that each key may return.
 #[derive(Debug, Default)]
 pub(crate) struct Check {
     keys: BTreeMap<u64, Vec<Write>>,
     found: Checked,
 }
 
-/// What the store shows after a run of the writes that it had acknowledged.
+/// The result of rereading the written keys after a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checked {
     /// The keys that were written and have been read again.
     pub keys: u64,
-    /// Keys that show nothing although a write was acknowledged, or an older value than the last one.
+    /// Keys that have no value despite an acknowledged write, or an older value than the last one.
     pub lost: u64,
     /// Keys that could not be read.
     pub unread: u64,
-    /// The first keys of which something was lost.
+    /// The first few lost keys.
     pub examples: Vec<String>,
 }
 
@@ -35,18 +35,18 @@ struct Write {
     done: Option<Instant>,
 }
 
-/// How many lost keys are named.
+/// How many lost keys are reported by name.
 const EXAMPLES: usize = 5;
 
 impl Check {
-    /// Notes that a write was acknowledged.
+    /// Records an acknowledged write.
     pub(crate) fn acknowledged(&mut self, key: u64, number: u64, began: Instant, done: Instant) {
         let writes = self.keys.entry(key).or_default();
         writes.retain(|write| write.done.is_none_or(|done| done + CLOCKS_AGREE >= began));
         writes.push(Write { number, done: Some(done) });
     }
 
-    /// Notes that a write has failed.
+    /// Records a failed write.
     pub(crate) fn failed(&mut self, key: u64, number: u64) {
         self.keys.entry(key).or_default().push(Write { number, done: None });
     }
@@ -55,7 +55,7 @@ impl Check {
         self.keys.keys().copied().collect()
     }
 
-    /// Compares what a key shows now: the number of a write, or `None` if there is no value.
+    /// Checks a key's current value: the number of a write, or `None` if there is no value.
     pub(crate) fn shows(&mut self, key: u64, name: &str, number: Option<u64>) {
         let Some(writes) = self.keys.get(&key) else { return };
         let is_kept = match number {
@@ -71,7 +71,7 @@ impl Check {
         }
     }
 
-    /// Notes that a key could not be read.
+    /// Records that a key could not be read.
     pub(crate) fn unread(&mut self) {
         self.found.keys += 1;
         self.found.unread += 1;

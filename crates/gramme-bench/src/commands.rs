@@ -1,7 +1,7 @@
-//! Measures Redis commands other than GET and SET of one key: counters, lists, scripts, and commands over many keys.
+//! Benchmarks Redis commands other than single-key GET and SET: counters, lists, scripts and multi-key commands.
 //!
-//! The clients are spread evenly over the nodes. Each sends its next request when it has the reply to the last one. Nothing
-//! is sent twice: an error reply counts as a failure, and a broken connection ends the run.
+//! The clients are spread evenly over the nodes, and run in a closed loop. Nothing is retried: an error reply counts as a failure, and a
+//! broken connection ends the run.
 
 mod workloads;
 
@@ -26,7 +26,7 @@ pub struct CommandReport {
     pub clients: usize,
     /// The operations per second that succeeded.
     pub done_per_second: f64,
-    /// The processor time of the servers for each operation, in microseconds, if their processes were named.
+    /// The servers' CPU time per operation in microseconds, if their processes were given.
     pub cpu_us: Option<f64>,
     pub latency: Latency,
     /// How many operations got an error reply.
@@ -46,8 +46,7 @@ struct Client {
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Load {
-    /// Runs a workload of commands. Of this load it uses the nodes, clients, duration, seed, processes, and the number and
-    /// size of values.
+    /// Runs a command workload. It uses this load's nodes, clients, duration, seed and processes, and the number and size of its values.
     pub fn run_commands(&self, workload: CommandWorkload) -> Result<CommandReport, String> {
         let nodes = self.nodes.iter().cycle().take(self.clients);
         let mut clients = nodes.map(|node| self.connect(*node)).collect::<Result<Vec<_>, _>>()?;
@@ -118,7 +117,7 @@ fn wait_for_any(clients: &[Client]) -> Result<Vec<usize>, String> {
 }
 
 impl Client {
-    /// Sends a request that prepares the run, and waits until it has succeeded.
+    /// Sends a setup request, and waits for it to succeed.
     fn call(&mut self, request: &[String]) -> Result<(), String> {
         self.send(request)?;
         let deadline = Instant::now() + REPLY_TIMEOUT;

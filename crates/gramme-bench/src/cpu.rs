@@ -1,4 +1,4 @@
-//! The processor time of the servers that are measured, as Linux reports it.
+//! Reads the CPU time of the servers under test from Linux's `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,7 +21,7 @@ pub(crate) fn family(processes: &[u32]) -> BTreeSet<u32> {
     }
 }
 
-/// Returns the processor time that these processes have used, or `None` if one of them is not there.
+/// Returns the CPU time that these processes have used, or `None` if one of them no longer exists.
 pub fn used(processes: &BTreeSet<u32>) -> Option<Duration> {
     let ticks = processes.iter().map(|&process| Some(stat(process)?.ticks)).sum::<Option<u64>>()?;
     Some(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second().max(1)))
@@ -32,7 +32,7 @@ struct Stat {
     ticks: u64,
 }
 
-/// Reads `/proc/PID/stat`. The name of the program is in parentheses, and may itself have blanks and parentheses.
+/// Reads `/proc/PID/stat`. The program name is in parentheses, and may itself contain spaces and parentheses.
 fn stat(process: u32) -> Option<Stat> {
     let text = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     let fields: Vec<&str> = text.rsplit_once(')')?.1.split_ascii_whitespace().collect();

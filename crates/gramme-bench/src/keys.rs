@@ -1,4 +1,4 @@
-//! Chooses keys: all alike, some far more often than others, or mostly the newest.
+//! Key distributions: uniform, Zipfian, or skewed towards the newest keys.
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
@@ -48,8 +48,8 @@ impl Keys {
         }
     }
 
-    /// Draws a rank from 0 after a zipfian distribution, by the method of Gray et al., "Quickly generating billion-record
-    /// synthetic databases", SIGMOD 1994.
+    /// Draws a zero-based rank from a Zipfian distribution, by the method of Gray et al., "Quickly generating billion-record synthetic
+    /// databases", SIGMOD 1994.
     fn rank(&self, rng: &mut Rng) -> u64 {
         let (drawn, first_two) = (rng.f64(), 1.0 + weight(2));
         let part = drawn * self.zeta;
@@ -81,7 +81,7 @@ fn scatter(number: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// How many of 100,000 requests each of 1,000 keys gets, the most popular first.
+    /// Returns how many of 100,000 requests each of 1,000 keys gets.
     fn counts(spread: Spread) -> Vec<u32> {
         let (keys, mut rng) = (Keys::new(spread, 1000), Rng::with_seed(7));
         let mut counts = vec![0; 1000];

@@ -1,12 +1,12 @@
-//! The bare cluster: the least that three nodes with N=3, R=2 and W=2 must do, and nothing else. Measurements compare
-//! Gramme with it (`docs/benchmarks.md`).
+//! A baseline cluster that does the minimum work for three nodes with N=3, R=2 and W=2. The benchmarks compare Gramme with it
+//! (`docs/benchmarks.md`).
 //!
 //! ```text
 //! cargo run --release -p gramme-bench --example floor -- 17500
 //! ```
-//! starts three processes that take clients at 127.0.0.1:17500, 17501 and 17502. Each keeps a hash map, does every GET and
-//! SET also at both others, and answers when two of the three are done. There are no versions, no disk, no time-outs and
-//! no repair. So this is no store, but a limit that none can beat.
+//! starts three processes that accept clients at 127.0.0.1:17500, 17501 and 17502. Each keeps a hash map, forwards every GET and SET to
+//! both others, and replies when two of the three are done. There are no versions, disks, timeouts or repair. So this is not a store, but a
+//! performance bound that no store can beat.
 
 mod map;
 mod peer;
@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 const NODES: u16 = 3;
-/// Between the port at which a node takes clients and the one at which it takes the other nodes.
+/// The offset from a node's client port to its peer port.
 const PEER_PORT: u16 = 10;
 
 fn main() -> Result<()> {
@@ -31,7 +31,7 @@ fn main() -> Result<()> {
     match &arguments[..] {
         [port] => start(port.parse()?),
         [port, node] => {
-            // The first process holds the other end. When it is gone, a node ends too.
+            // The parent holds the other end of stdin, so a node exits when the parent does.
             std::thread::spawn(|| {
                 let _ = std::io::stdin().read(&mut [0]);
                 std::process::exit(0)
@@ -43,7 +43,7 @@ fn main() -> Result<()> {
     }
 }
 
-/// Starts each node as a process of its own, and ends them all when one of them ends.
+/// Starts each node as a separate process, and kills them all when the first node exits.
 fn start(port: u16) -> Result<()> {
     let program = std::env::current_exe()?;
     let node = |node: u16| {
@@ -55,7 +55,7 @@ fn start(port: u16) -> Result<()> {
     let _inputs: Vec<_> = nodes.iter_mut().map(|node| node.stdin.take()).collect();
     nodes[0].wait()?;
     for node in &mut nodes {
-        // A node that has ended cannot be killed.
+        // Fails if the node has already exited.
         let _ = node.kill();
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The store of one node: a hash map in shards.
+//! One node's store: a sharded hash map.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -26,7 +26,7 @@ impl Map {
         self.shard(key).lock().expect("no holder panics").get(key).cloned()
     }
 
-    /// Copies: the arguments are slices of network buffers, which must not be kept alive.
+    /// Copies the arguments, because they are slices of network buffers, which must not be kept alive.
     pub(crate) fn put(&self, key: &[u8], value: &[u8]) {
         let value = Bytes::copy_from_slice(value);
         let mut shard = self.shard(key).lock().expect("no holder panics");

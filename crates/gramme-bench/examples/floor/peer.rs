@@ -21,10 +21,10 @@ const GET: u8 = 0;
 const PUT: u8 = 1;
 const BUFFER: usize = 64 * 1024;
 
-/// What a replica answers to a get; to a put, always `None`.
+/// A replica's reply to a get. For a put it is always `None`.
 pub(crate) type Answer = Option<Bytes>;
 
-/// The sending side towards another node.
+/// The client side of the connection to another node.
 #[derive(Clone)]
 pub(crate) struct Peer(Arc<Link>);
 
@@ -56,7 +56,7 @@ impl Peer {
         self.send(PUT, key, value)
     }
 
-    /// The receiver fails when the connection is, or gets, lost.
+    /// The receiver fails if the connection is down or breaks.
     fn send(&self, op: u8, key: &[u8], value: &[u8]) -> oneshot::Receiver<Answer> {
         let (done, answer) = oneshot::channel();
         let mut state = self.0.state.lock().expect("no holder panics");
@@ -123,7 +123,7 @@ async fn receive(link: &Link, mut input: OwnedReadHalf) {
     }
 }
 
-/// The serving side: does what another node asks for.
+/// The server side: executes another node's requests.
 pub(crate) async fn serve(mut stream: TcpStream, map: Arc<Map>) {
     let _ = stream.set_nodelay(true);
     let mut buf = BytesMut::with_capacity(BUFFER);

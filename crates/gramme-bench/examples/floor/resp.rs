@@ -1,4 +1,4 @@
-//! Towards clients: RESP GET and SET. Pipelined commands are all started before the first reply.
+//! Serves RESP GET and SET to clients. All pipelined commands are started before the first reply.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ const BUFFER: usize = 64 * 1024;
 
 type Remote = oneshot::Receiver<Answer>;
 
-/// An operation that is done here and under way at both other nodes.
+/// An operation that has finished locally, and is in flight at both other nodes.
 enum Started {
     Get(Answer, [Remote; 2]),
     Put([Remote; 2]),
@@ -61,11 +61,11 @@ fn start(command: &[Bytes], map: &Map, others: &[Peer; 2]) -> Started {
     }
 }
 
-/// Waits for the second of three, then writes the reply.
+/// Waits for a quorum of two, then writes the reply.
 async fn finish(op: Started, out: &mut Vec<u8>) {
     match op {
         Started::Get(local, remote) => match first(remote).await {
-            // Without versions any answer is as good; a node that has the key goes first.
+            // Without versions, any reply will do. Prefer one that has the key.
             Some(answer) => match local.or(answer) {
                 Some(value) => {
                     out.extend_from_slice(format!("${}\r\n", value.len()).as_bytes());
@@ -84,7 +84,7 @@ async fn finish(op: Started, out: &mut Vec<u8>) {
     }
 }
 
-/// The first answer of the two other nodes, or `None` if neither gives one.
+/// Returns the first reply from the two other nodes, or `None` if both fail.
 async fn first([mut a, mut b]: [Remote; 2]) -> Option<Answer> {
     tokio::select! {
         biased;
@@ -99,7 +99,7 @@ async fn first([mut a, mut b]: [Remote; 2]) -> Option<Answer> {
     }
 }
 
-/// One whole command; `Err` when the bytes are not one.
+/// Takes one complete command from the buffer. Returns `Err` on a protocol error.
 fn take_command(buf: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ()> {
     let Some((count, mut at)) = header(buf, 0, b'*')? else { return Ok(None) };
     let mut spans = Vec::with_capacity(count);
@@ -116,7 +116,7 @@ fn take_command(buf: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ()> {
     Ok(Some(spans.into_iter().map(|(from, len)| frame.slice(from..from + len)).collect()))
 }
 
-/// A line such as `*3` or `$12` at `at`: its number and where the next line begins.
+/// Parses a line such as `*3` or `$12` at `at`. Returns its number and the start of the next line.
 fn header(buf: &[u8], at: usize, kind: u8) -> Result<Option<(usize, usize)>, ()> {
     let rest = &buf[at.min(buf.len())..];
     let Some(eol) = rest.iter().position(|b| *b == b'\n') else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! The requests of each workload of commands.
+//! Generates the requests of each command workload.
 
 use crate::mix::Workload;
 use fastrand::Rng;
@@ -6,7 +6,7 @@ use fastrand::Rng;
 /// A command with its arguments.
 pub(super) type Request = Vec<String>;
 
-/// What all clients do again and again.
+/// The operation that all clients repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandWorkload {
     /// SET of a random key: the baseline for the others.
@@ -108,7 +108,7 @@ impl CommandWorkload {
         }
     }
 
-    /// Returns the requests that remove what an earlier run has left, and write what this run reads.
+    /// Returns the requests that clean up after an earlier run, and write what this run reads.
     pub(super) fn setup(self, sizes: &Workload) -> impl Iterator<Item = Request> {
         let leftovers = if self == Self::Job { queue_keys().collect() } else { vec![self.hot_key()] };
         let count = match self {

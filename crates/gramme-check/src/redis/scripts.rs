@@ -4,7 +4,7 @@ use super::history::Words;
 
 /// The lowest balance that [`Script::Transfer`] leaves. Accounts begin at 0.
 pub(super) const LOWEST_BALANCE: i64 = -10;
-/// Among how many keys [`Script::Follow`] chooses.
+/// The number of keys that [`Script::Follow`] chooses from.
 pub(super) const FOLLOWED_KEYS: u8 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,14 +21,14 @@ pub enum Script {
     TakeJob,
     /// Reads its key, and stores `ARGV[2]` in an undeclared key with the prefix `ARGV[1]` that depends on the value.
     Follow,
-    /// Returns the value of the first key. After a loop of `ARGV[2]` turns it stores `ARGV[1]` in the second.
+    /// Returns the value of the first key. After a loop of `ARGV[2]` iterations it stores `ARGV[1]` in the second.
     ReadThenSet,
     /// Adds `ARGV[1]` to the set at each key.
     AddToAll,
     /// Increments its key, and publishes `ARGV[1]` with the new number on the channel of the key's name. It also reads
     /// the undeclared key `ARGV[2]`, so that an executor may have to run it again.
     Announce,
-    /// Renames the undeclared key `ARGV[1]` to its key, which fails if that one is absent.
+    /// Renames the undeclared key `ARGV[1]` to its key. Fails if `ARGV[1]` is absent.
     RenameFrom,
     /// Adds the job `ARGV[1]` to a stream with a group, and returns the job before it, which fixes their order for the checker. No script
     /// returns ids, which are random.
@@ -41,7 +41,7 @@ pub enum Script {
     Drain,
 }
 
-/// An EVAL, taken apart.
+/// A parsed EVAL command.
 pub(super) struct Call<'a> {
     pub(super) script: Script,
     pub(super) keys: &'a [String],

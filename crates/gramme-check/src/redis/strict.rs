@@ -8,12 +8,12 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// The search of one group gives up after this many positions.
 const MAX_POSITIONS: usize = 500_000;
-/// How many writes before an anomaly its description shows, and how many concurrent operations.
+/// How many preceding writes, and how many concurrent operations, an anomaly's description shows.
 const SHOWN: usize = 6;
 
-/// Checks that one Redis could have given the replies of this history. An operation that is `maybe_applied` may take
-/// effect at any time after its invocation, or never. `clock_error` is how far the clocks of two nodes may differ, in
-/// microseconds; it matters only for keys with a time to live.
+/// Checks that a single Redis server could have given the replies of this history. An operation that is `maybe_applied` may take effect at
+/// any time after its invocation, or never. `clock_error` is the maximum clock skew between two nodes, in microseconds; it matters only for
+/// keys with a TTL.
 pub fn check_strict(history: &[Operation], clock_error: u64) -> Verdict {
     let mut verdict = Verdict::default();
     for (group, operations) in by_group(history) {
@@ -31,7 +31,7 @@ pub fn check_strict(history: &[Operation], clock_error: u64) -> Verdict {
     verdict
 }
 
-/// What takes effect atomically: an operation, or one command of a pipeline.
+/// An atomic unit: an operation, or one command of a pipeline.
 struct Step<'a> {
     operation: &'a Operation,
     /// Which of the operation's replies belongs to this step.

@@ -1,4 +1,4 @@
-//! Histories written out line by line. `generated` has those of the workload.
+//! Tests with explicitly written histories. `generated` tests those of the workload.
 
 mod generated;
 
@@ -52,7 +52,7 @@ fn parse_reply(text: &str) -> Reply {
     }
 }
 
-/// Asserts that the history is right with `right` in place of its `?`, and an anomaly with `wrong`.
+/// Asserts that the history is valid with `right` in place of its `?`, and has an anomaly with `wrong`.
 #[track_caller]
 fn only_one_reply_fits(lines: &[&str], right: &str, wrong: &str) {
     let verdict = |reply| {

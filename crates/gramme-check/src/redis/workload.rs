@@ -1,4 +1,4 @@
-//! What concurrent Redis clients send: common patterns of applications, on few hot keys.
+//! The workload of concurrent Redis clients: common application patterns on a few hot keys.
 
 mod mixes;
 
@@ -12,7 +12,7 @@ const REQUESTS_PER_GENERATION: u64 = 2000;
 /// A pattern of use, with its own group of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mix {
-    /// GET, SET and their kin, alone, in pipelines and in scripts.
+    /// GET, SET and related commands: alone, in pipelines and in scripts.
     Registers,
     /// Transfers between accounts by script, by WATCH and by MULTI, with audits.
     Transfers,
@@ -28,7 +28,7 @@ pub enum Mix {
     Claims,
     /// A counter that only grows, and one that is also set and deleted.
     Counter,
-    /// Transactions that add one entry to several collections. Nothing is removed, so a torn one shows.
+    /// Transactions that add one entry to several collections. Nothing is removed, so a torn one is detectable.
     Journal,
     /// A script of 100,000 Lua instructions among short commands on its keys.
     SlowScript,
@@ -53,7 +53,7 @@ impl Mix {
         Mix::Visitors,
         Mix::Stream,
     ];
-    /// All but the last two, whose HyperLogLogs and consumer groups a cluster refuses before its upgrade to formats 3.
+    /// All but the last two, whose HyperLogLogs and consumer groups need format level 3.
     pub const OF_FORMATS_2: &[Mix] = Mix::ALL.split_at(Mix::ALL.len() - 2).0;
 
     pub fn as_str(self) -> &'static str {
@@ -113,8 +113,8 @@ impl Workload {
         })
     }
 
-    /// Takes the replies to a client's last request. After a failure the client abandons its WATCH, so its driver must
-    /// send UNWATCH or connect again.
+    /// Records the replies to a client's last request. After a failure the client abandons its WATCH, so its driver must send UNWATCH or
+    /// reconnect.
     pub fn observe(&mut self, client: usize, replies: &[Reply]) {
         if let Some(state) = self.clients.get_mut(&client) {
             state.observe(replies.first().unwrap_or(&Reply::MaybeApplied));

@@ -1,4 +1,4 @@
-//! The workload against the model, with concurrent clients: right histories pass, and those of broken stores do not.
+//! Runs the workload against the model with concurrent clients. Histories of correct stores must pass, and those of broken ones fail.
 
 use crate::redis::model::{Interval, Model};
 use crate::redis::workload::Rng;
@@ -13,7 +13,7 @@ enum Store {
     Unlocked,
     /// Acknowledges some writes that it drops.
     Forgetful,
-    /// Says `not_applied` of some requests that it applies.
+    /// Reports `not_applied` for some requests that it applies.
     Lying,
 }
 

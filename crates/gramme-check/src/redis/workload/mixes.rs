@@ -1,16 +1,16 @@
-//! The state machine of one client. Every value that it writes is a token that no other write has, or a number.
+//! The state machine of one client. Every value that it writes is either a unique token or a number.
 
 use super::{Mix, Rng};
 use crate::redis::history::{Reply, Request, Words};
 use crate::redis::scripts::{LOWEST_BALANCE, Script};
 
-/// The turns of a slow script's loop, of two Lua instructions each.
+/// The iterations of a slow script's loop, each two Lua instructions.
 const SLOW_TURNS: &str = "50000";
 const ACCOUNTS: u64 = 3;
 const REGISTERS: u64 = 4;
 /// The elements `v0` to `v95` have different registers in a HyperLogLog, which therefore counts them exactly.
 const VISITORS: u64 = 96;
-/// How many of them a client adds to one key. No other of the first eight clients adds the same.
+/// How many of them a client adds to one key. The first eight clients add disjoint sets.
 const VISITS_PER_KEY: u64 = 12;
 
 /// The common prefix of a group's keys.
@@ -51,7 +51,7 @@ pub(super) struct Client {
     tokens: u64,
     visits: u64,
     awaiting: Option<Awaiting>,
-    /// The requests that the client sends before it begins anything new, the last one first.
+    /// The requests to send before starting anything new, in reverse order.
     planned: Vec<Request>,
 }
 
@@ -121,7 +121,7 @@ impl Client {
 
     fn registers(&mut self, keys: &Keys) -> Request {
         let (a, b) = self.pair(keys, "r", REGISTERS);
-        // Only these two are ever deleted, so a lost write of the others shows after faults too.
+        // Only these two are ever deleted, so a lost write to the others is detectable even after faults.
         let (x, y) = self.pair(keys, "r", 2);
         let (value, other) = (self.token(), self.token());
         match self.rng.below(21) {
