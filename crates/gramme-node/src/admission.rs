@@ -1,13 +1,11 @@
-//! Paces background work, which shares the disk and the network with clients. One controller per shard hands out
-//! slices of bytes, to the most urgent work first (the paper, 6.5). [`gramme_core::admission`] decides how many
-//! bytes there are, from how long clients' requests take. This module measures those times and makes the work
-//! wait.
+//! Paces background work, which shares the disk and the network with clients. One controller per shard grants slices of bytes from a token
+//! bucket, to the most urgent work first (section 6.5 of the paper). [`gramme_core::admission`] derives the budget from client latencies.
+//! This module measures those latencies and makes the work wait.
 //!
-//! A controller knows only how long the requests of its own shard take. But the shards of a node share one disk. If
-//! another shard loads the disk, this shard's requests wait longer too, and its controller notices that.
+//! A controller sees only its own shard's latencies. But a node's shards share one disk, so if another shard loads it, this shard's
+//! requests slow down too, and its controller notices.
 //!
-//! Every eighth slice goes to the work that has waited longest, of whatever kind, so urgent work never stops
-//! the rest.
+//! Every eighth slice goes to the work that has waited longest, whatever its kind, so urgent work cannot starve the rest.
 
 use crate::env::{Env, Mono};
 use crate::probe::{Probe, Work};
@@ -22,7 +20,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The controller of one shard; see the module.
+/// One shard's admission controller.
 pub struct Admission {
     env: Env,
     state: RefCell<State>,
@@ -35,10 +33,10 @@ struct State {
     foreground: Window,
     syncs: Window,
     turned_at: Mono,
-    /// The bytes that background work drew in each part of the window, newest first.
+    /// The bytes that background work used in each part of the window, newest first.
     drawn: VecDeque<u64>,
     last: Figures,
-    /// The bytes that may be drawn at once; less than zero after a slice that was larger than what was left.
+    /// The bytes available right now. Negative after a slice that was larger than the balance.
     tokens: i64,
     filled_at: Mono,
     waiting: BTreeMap<(Work, u64), Waiting>,
@@ -52,7 +50,7 @@ struct Waiting {
 }
 
 impl Admission {
-    /// Creates a controller. It hands out slices only while [`Admission::hand_out_for_ever`] runs.
+    /// Creates a controller. It grants slices only while [`Admission::run_loop`] runs.
     pub(crate) fn new(env: Env) -> Rc<Admission> {
         let now = env.now();
         let state = State { turned_at: now, filled_at: now, drawn: VecDeque::from([0]), ..State::default() };
@@ -74,12 +72,12 @@ impl Admission {
             state.waiting.insert(place, Waiting { bytes, go });
         }
         self.asked.notify();
-        // This fails only if the controller has ended with its shard. Then the work need not wait.
+        // This fails only if the controller has stopped with its shard, and then the work need not wait.
         let _ = gone.await;
         self.env.probe(Probe::Slice { work, bytes });
     }
 
-    /// Hands out slices at the pace of the budget for as long as the shard lives.
+    /// Grants slices at the rate of the budget, for as long as the shard lives.
     pub(crate) async fn hand_out_for_ever(self: Rc<Self>) {
         loop {
             self.asked.wait_for(|| (!self.state.borrow().waiting.is_empty()).then_some(())).await;
@@ -91,18 +89,18 @@ impl Admission {
         }
     }
 
-    /// Notes how long a client's read or write took.
+    /// Records the latency of a client's read or write.
     pub(crate) fn foreground_took(&self, took: Duration) {
         self.state.borrow_mut().foreground.record(took);
     }
 
-    /// Notes how long a batch took to become durable.
+    /// Records how long a batch took to become durable.
     pub(crate) fn sync_took(&self, took: Duration) {
         self.state.borrow_mut().syncs.record(took);
     }
 
-    /// Sets the budget anew every few seconds; the shard's heartbeat calls this. `queues_percent` says how full
-    /// the fullest of the shard's queues is.
+    /// Recomputes the budget every few seconds; the shard's heartbeat calls this. `queues_percent` is the fill level of the shard's fullest
+    /// queue.
     pub(crate) fn beat(&self, queues_percent: u64) {
         let now = self.env.now();
         let budget = {
@@ -117,7 +115,7 @@ impl Admission {
         self.env.probe(Probe::Budget(budget));
     }
 
-    /// The controller's figures, for administrators.
+    /// The controller's statistics, for administrators.
     pub(crate) fn status(&self) -> AdmissionStatus {
         let state = self.state.borrow();
         AdmissionStatus {
@@ -132,7 +130,7 @@ impl Admission {
 }
 
 impl State {
-    /// Hands out slices while there are tokens. If work still waits after that, returns how long to pause.
+    /// Grants slices while there are tokens. If work is still waiting after that, returns how long to pause.
     fn hand_out(&mut self, now: Mono) -> Option<Duration> {
         self.fill(now);
         while self.tokens > 0 {
@@ -192,13 +190,11 @@ impl State {
     }
 }
 
-/// While the queue of waiting tasks is full, further work checks this often whether there is room.
+/// How often further work polls while the queue of waiting tasks is full.
 const CROWDED: Duration = Duration::from_secs(1);
-/// Background work may draw a twentieth of a second's budget at once. What it draws at once keeps the shard's
-/// thread busy, and clients wait behind it.
+/// The largest burst is a twentieth of a second's budget. A burst keeps the shard's thread busy, and clients wait behind it.
 const BURSTS_PER_S: u64 = 20;
-/// The longest pause between two attempts to hand out slices. The budget may grow meanwhile, so a long pause would
-/// waste it.
+/// The longest pause between attempts to grant slices. The budget may grow in the meantime, and a long pause would waste it.
 const PAUSE_MS_MAX: u64 = 1000;
 const FAIR_EVERY: u64 = 8;
 const DRAWN_PARTS: usize = 12;

@@ -1,13 +1,11 @@
-//! Computes cluster time: what most members' clocks say, not what this node's own clock says. A node that went by
-//! a wrong clock of its own would stamp its writes over newer ones, and drop values that have not expired.
+//! Computes cluster time: the time according to most members' clocks, rather than this node's own. A node that trusted its own wrong clock
+//! would overwrite newer writes, and drop values that have not expired.
 //!
-//! A node asks its peers for their clocks each second. *Cluster time* is the median of the clocks that agree, this
-//! node's among them, and it is *sure* while they are more than half of the members'. Between two answers, and while
-//! the time is not sure, the node advances cluster time by its monotonic clock. A node that was never sure takes a
-//! peer's cluster time, or else the median of at least three clocks.
+//! A node queries its peers' clocks every second. *Cluster time* is the median of the clocks that agree, including this node's, and it is
+//! *sure* while those are a majority of the members. Between replies, and while the time is not sure, the node advances cluster time by its
+//! monotonic clock. A node that has never been sure adopts a peer's cluster time, or else the median of at least three clocks.
 //!
-//! If most clocks are wrong by the same amount, nodes follow them, because they cannot tell these clocks from right
-//! ones.
+//! If most clocks are wrong by the same amount, nodes follow them, because they are indistinguishable from correct ones.
 
 use crate::env::Mono;
 use gramme_core::NodeId;
@@ -15,7 +13,7 @@ use gramme_core::limits::{CLOCK_TOLD_MS, CLOCKS_AGREE_MS, FREEZE_MS};
 use gramme_wire::Told;
 use std::collections::BTreeMap;
 
-/// What one shard knows of its node's and its peers' clocks. Callers pass the present time in.
+/// What one shard knows of its node's and its peers' clocks. Callers pass in the current time.
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     peers: BTreeMap<NodeId, Peer>,
@@ -26,9 +24,9 @@ pub(crate) struct Clocks {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
-    /// The open question for the peer's clock: its number, and when this node asked it.
+    /// The outstanding clock request: its correlation number, and when it was sent.
     asked: Option<(u64, Mono)>,
-    /// When this node asked the last question that the peer has answered on its present connection.
+    /// When this node sent the last request that the peer has replied to on its current connection.
     answered: Option<Mono>,
     /// The peer's wall clock, and its cluster time if it knows any, each minus this node's monotonic clock.
     wall: Option<i64>,
@@ -36,13 +34,12 @@ struct Peer {
 }
 
 impl Clocks {
-    /// Notes that a question for its clock is on its way to a peer.
+    /// Records that a clock request was sent to a peer.
     pub(crate) fn asked(&mut self, peer: NodeId, correlation: u64, now: Mono) {
         self.peers.entry(peer).or_default().asked = Some((correlation, now));
     }
 
-    /// Takes a peer's answer. If it answers the open question for the peer's clock, returns how many nanoseconds the
-    /// answer took.
+    /// If a peer's reply belongs to the outstanding clock request, completes that request and returns the round-trip time in nanoseconds.
     pub(crate) fn took(&mut self, from: NodeId, correlation: u64, now: Mono) -> Option<u64> {
         let peer = self.peers.get_mut(&from)?;
         let (_, asked_at) = peer.asked.take_if(|(open, _)| *open == correlation)?;
@@ -50,12 +47,12 @@ impl Clocks {
         Some(now.0.saturating_sub(asked_at.0))
     }
 
-    /// Takes the times in a peer's answer. Returns whether the peer's clock has gained so much on this node's
-    /// since the last answer that one of the two has leapt or stood still.
+    /// Records the times in a peer's reply. Returns whether the peer's clock has gained so much on this node's since the last reply that
+    /// one of them must have jumped or stalled.
     pub(crate) fn told(&mut self, from: NodeId, told: Told, took_ns: u64, now: Mono) -> bool {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
-        // The peer read its clock at some moment between question and answer. The longer the answer took, for example
-        // because a node was frozen, the less exact it is. So the known value stays unless the answer rules it out.
+        // The peer read its clock at some moment between request and reply. A slow round trip, for example because a node was frozen, is
+        // less precise, so the known value stays unless the reply rules it out.
         let half = (took_ns / 2_000_000) as i64;
         let then = in_ms(now) - half;
         let learnt = |known: Option<i64>, ms: u64| {
@@ -69,7 +66,7 @@ impl Clocks {
         before.is_some_and(|before| wall - before > FREEZE_MS as i64)
     }
 
-    /// Notes that a peer has disconnected. It counts as not having answered until it answers on its next connection.
+    /// Records that a peer has disconnected. Its earlier replies no longer count.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.asked = None;
@@ -77,12 +74,12 @@ impl Clocks {
         }
     }
 
-    /// Whether a peer has answered a question that was asked at this time or later.
+    /// Whether a peer has replied to a request that was sent at or after `since`.
     pub(crate) fn has_answered(&self, peer: NodeId, since: Mono) -> bool {
         self.peers.get(&peer).and_then(|peer| peer.answered).is_some_and(|asked| asked >= since)
     }
 
-    /// Moves all known times forward, because this node's monotonic clock has stood still for `ns` nanoseconds.
+    /// Moves all known times forward, because this node's monotonic clock stopped for `ns` nanoseconds.
     pub(crate) fn stood_still(&mut self, ns: u64) {
         let ms = (ns / 1_000_000) as i64;
         self.agreed = self.agreed.map(|agreed| agreed + ms);
@@ -92,7 +89,7 @@ impl Clocks {
         }
     }
 
-    /// Computes cluster time anew, from this node's clock and those of the other members.
+    /// Recomputes cluster time from this node's clock and those of the other members.
     pub(crate) fn settle(&mut self, others: &[NodeId], wall_ms: u64, now: Mono) {
         let fresh = |peer: &&Peer| {
             peer.answered.is_some_and(|asked| now.since(asked).as_millis() <= u128::from(CLOCK_TOLD_MS))
@@ -106,8 +103,8 @@ impl Clocks {
         if sure {
             self.agreed = Some(agreeing[(agreeing.len() - 1) / 2]);
         } else if self.agreed.is_none() {
-            // Nobody can tell which of two differing clocks is right. Of three or more clocks, the median is no
-            // further off than most.
+            // With two differing clocks, there is no way to know which is right. With three or more, the median is no further off than
+            // most.
             let is_told_by_most = clocks.len() >= 3 && 2 * clocks.len() > others.len() + 1;
             let middle = || is_told_by_most.then(|| clocks[(clocks.len() - 1) / 2]);
             self.agreed = told().find_map(|peer| peer.agreed).or_else(middle);
@@ -115,7 +112,7 @@ impl Clocks {
         self.sure = sure;
     }
 
-    /// Cluster time in milliseconds since 1970, or this node's own clock while it knows no cluster time.
+    /// Cluster time in Unix milliseconds, or this node's own clock while it knows no cluster time.
     pub(crate) fn time_ms(&self, wall_ms: u64, now: Mono) -> u64 {
         match self.agreed {
             Some(agreed) => (in_ms(now) + agreed).max(0) as u64,
@@ -128,19 +125,19 @@ impl Clocks {
         self.sure
     }
 
-    /// The times that this node tells a peer that asks for its clock.
+    /// The times that this node sends in reply to a clock request.
     pub(crate) fn tell(&self, wall_ms: u64, now: Mono) -> Told {
         Told { wall_ms, agreed_ms: self.agreed.map(|agreed| (in_ms(now) + agreed).max(0) as u64) }
     }
 }
 
-/// Returns the largest part of an ascending list in which all clocks agree with each other.
+/// Returns the largest group of a sorted list in which all clocks agree with each other.
 fn most_that_agree(clocks: &[i64]) -> &[i64] {
     let from = |first: usize| {
         let count = clocks[first..].partition_point(|clock| clock - clocks[first] <= CLOCKS_AGREE_MS as i64);
         &clocks[first..first + count]
     };
-    // Of equally large parts this takes the earliest, so that all nodes choose the same.
+    // Ties go to the earliest group, so that all nodes choose the same.
     (0..clocks.len()).rev().map(from).max_by_key(|agreeing| agreeing.len()).unwrap_or(&[])
 }
 
@@ -160,7 +157,7 @@ mod tests {
         Mono(ms * 1_000_000)
     }
 
-    /// At `ms` each peer in `told` answers at once, and then the node computes cluster time.
+    /// At `ms`, each peer in `reports` replies instantly, and then the node computes cluster time.
     fn settled(clocks: &mut Clocks, told: &[(NodeId, Told)], wall_ms: u64, ms: u64) {
         for (correlation, &(peer, told)) in (1..).zip(told) {
             clocks.asked(peer, correlation, at(ms));
@@ -195,8 +192,8 @@ mod tests {
         assert_eq!(clocks.time_ms(WALL + DAY + later, at(later)), WALL + later);
     }
 
-    /// A node that went by its own clock, weeks ahead, would stamp what it says of itself so far ahead that the
-    /// others refuse it, and a change of the ring would never end.
+    /// A node that trusted its own clock, weeks ahead, would stamp its gossip so far in the future that the others reject it, and a ring
+    /// change would never finish.
     #[test]
     fn where_no_two_clocks_agree_nobody_goes_by_one_that_is_weeks_off() {
         let mut ahead = Clocks::default();
@@ -225,7 +222,7 @@ mod tests {
         }
     }
 
-    /// If the time went back, expired values would show again.
+    /// If the time went back, expired values would reappear.
     #[test]
     fn an_answer_that_waited_through_a_freeze_does_not_set_the_time_back() {
         let mut clocks = Clocks::default();

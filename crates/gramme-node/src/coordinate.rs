@@ -1,8 +1,8 @@
-//! Coordinates the requests of clients, with one short flow per kind of request.
+//! Coordinates client requests across the replicas, with one short flow per kind of request.
 //!
-//! [`fast_path`] serves gets and puts for which nothing is unusual. Otherwise [`get`](get::get) asks the R best replicas, and
-//! [`put`](put::put) writes here and to all homes. [`list`](list::list) joins pages of R replicas. None of them retries on
-//! behalf of a client: only clients retry, once, with the same request id.
+//! [`fast_path`] serves gets and puts when nothing is unusual. Otherwise [`get`](get::get) reads from the R best replicas, and
+//! [`put`](put::put) writes locally and to all homes. [`list`](list::list) merges pages from R replicas. None of them retries on behalf of
+//! a client: only clients retry, once, with the same request id.
 
 mod choose;
 mod condition;
@@ -47,14 +47,14 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// If a replica has not answered after this time, the coordinator also asks the next one.
+/// If a replica has not replied after this time, the coordinator also asks the next one.
 const OVERDUE: Duration = Duration::from_millis(FALLBACK_AFTER_MS_MAX);
 
 /// Returns the result of `work`, or `None` if `work` is not finished at the deadline. The unfinished work is then
 /// dropped.
 pub(crate) async fn within<T>(node: &Node, deadline: Mono, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
-    // Polls once without a timer, since most work is finished at once.
+    // Poll once without a timer, since most work finishes immediately.
     if let Poll::Ready(done) = poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await {
         return Some(done);
     }
@@ -66,13 +66,13 @@ pub(crate) async fn within<T>(node: &Node, deadline: Mono, work: impl Future<Out
     .await
 }
 
-/// Converts a quorum's count into the one that clients are told.
+/// Converts a quorum's counts into those reported to clients.
 fn acks(quorum: &Quorum) -> Acks {
     Acks { homes: quorum.homes() as u8, fallbacks: quorum.fallbacks() as u8 }
 }
 
-/// Has this node or another one coordinate a put, and sends the result to `answer`. Returns the work that remains after
-/// the answer; the caller must run it with [`Rest::finish`].
+/// Coordinates a put here or forwards it, and sends the result to `reply`. Returns the work that remains after the reply, which the caller
+/// must run with [`Remainder::finish`].
 pub(crate) async fn put(
     node: &Node,
     partition: PartitionId,

@@ -1,9 +1,7 @@
-//! A process that writes is killed at random moments, again and again on one store. Each time every batch
-//! it was told is durable must be there, whole, and what else is there must be whole and a prefix of the
-//! order in which the batches were committed.
+//! Repeatedly kills a writing process at random moments, on one store. Each time, every batch that was reported durable must be complete in
+//! the store. Any other batches must be complete too, and form a prefix of the commit order.
 //!
-//! The writer is this test program itself, started with the store's directory in its environment; it says
-//! on its standard output which batches are durable.
+//! The writer is this test binary itself, started with the store's directory in its environment. It prints which batches are durable.
 
 #![allow(clippy::unwrap_used)] // a test's unwrap is its assertion
 
@@ -20,9 +18,9 @@ use std::process::{Command, Stdio};
 const DIRECTORY: &str = "GRAMME_SIGKILL_DIRECTORY";
 const ENGINE: &str = "GRAMME_SIGKILL_ENGINE";
 const ROUNDS: u64 = 10;
-/// Batches under way at once in the child.
+/// Batches in flight in the child.
 const WINDOW: usize = 24;
-/// Rows of each batch; they lie in different partitions.
+/// Rows per batch, each in a different partition.
 const ROWS: u16 = 3;
 
 #[test]
@@ -40,7 +38,7 @@ fn the_child_that_writes_until_it_is_killed() {
             }
             let Some((number, done)) = waiting.pop_front() else { return };
             done.await.unwrap();
-            // The parent that has closed the pipe is about to kill us.
+            // If the parent has closed the pipe, it is about to kill us.
             if writeln!(out, "durable {number}").and_then(|()| out.flush()).is_err() {
                 return;
             }
@@ -78,8 +76,7 @@ fn write_and_kill_often(kind: &str) {
     assert!(durable > ROUNDS, "the children wrote hardly anything: {durable}");
 }
 
-/// Starts the child, kills it after so many acknowledgements, and returns how many batches it had
-/// acknowledged, counted from the first of the store.
+/// Starts the child and kills it after `acks` acknowledgements. Returns how many batches were acknowledged, counted from the store's first.
 fn write_and_kill(directory: &Path, kind: &str, acks: u64) -> u64 {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "the_child_that_writes_until_it_is_killed", "--nocapture"])
@@ -92,7 +89,7 @@ fn write_and_kill(directory: &Path, kind: &str, acks: u64) -> u64 {
     let mut durable = 0;
     let mut seen = 0;
     let mut is_killed = false;
-    // Lines still in the pipe after the kill count: the child had been told before it wrote them.
+    // Lines still in the pipe after the kill count too: the child printed them only after the sync.
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
         if let Some(number) = line.strip_prefix("durable ").and_then(|text| text.parse::<u64>().ok()) {
@@ -109,7 +106,7 @@ fn write_and_kill(directory: &Path, kind: &str, acks: u64) -> u64 {
     durable
 }
 
-/// Checks that the batches in the store are whole and numbered without a gap from 0; returns how many.
+/// Checks that the store's batches are complete and numbered from 0 without gaps. Returns their count.
 async fn count_of_whole_batches(engine: &dyn AnyEngine) -> u64 {
     let mut counts = Vec::new();
     for partition in 0..ROWS {

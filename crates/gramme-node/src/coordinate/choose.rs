@@ -1,10 +1,9 @@
 //! Chooses which nodes a read asks, best first.
 //!
-//! Homes that answer come first: this node, then the others. To order the others, two of them are taken at random, and
-//! the one that costs less to ask (by its answer time and queue) comes first. If the fastest home always came first,
-//! all readers would flood it. A home that is only slow comes before any fallback: a fallback has only its hints, and a
-//! client that asks for all copies means those of the homes. A home that has gone silent comes after the healthy
-//! fallbacks, since it will hardly answer. Only a strict read (`pr`) still needs it.
+//! Responsive homes come first: this node, then the others. The others are ordered by the power of two choices: of two random ones, the
+//! cheaper (by latency and queue length) comes first. If the fastest home always came first, all readers would flood it. A home that is
+//! merely slow comes before any fallback, because a fallback has only hints, and a client that asks for all copies means the homes'. A
+//! silent home comes after the healthy fallbacks, since it is unlikely to reply. Only a strict read (`pr`) still needs it.
 
 use crate::request::Health;
 use crate::shard::Node;
@@ -21,8 +20,7 @@ pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
     let mut all: Vec<(u8, (u64, NodeId))> = Vec::with_capacity(live.members().len());
     for &home in read_homes {
         let (class, cost) = match home == me {
-            // This node's copy is incomplete. Its record is merged into the result, but its answer does not count
-            // towards R, so it is asked late.
+            // This node's replica is incomplete. Its record is merged into the result, but does not count towards R, so it is asked late.
             true if node.home(partition).is_some_and(|r| !node.is_complete(&r)) => (HOME_SILENT, 0),
             true => (HOME_UP, 0),
             false if detector.is_silent(home) => (HOME_SILENT, 0),
@@ -30,7 +28,7 @@ pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
         };
         all.push((class, (cost, home)));
     }
-    // Homes by the next layout come before the other fallbacks, since they hold more of the partition's data.
+    // Homes in the next layout come before the other fallbacks, since they have more of the partition's data.
     let mut fallbacks = live.homes(partition);
     fallbacks.retain(|home| !read_homes.contains(home));
     fallbacks.extend(live.fallbacks(partition));
@@ -51,8 +49,7 @@ pub(crate) fn readers(node: &Node, partition: PartitionId) -> VecDeque<NodeId> {
     order
 }
 
-/// Appends the members to `order`: first this node, if it is among them, and then, until none is left, the cheaper of
-/// two that are taken at random.
+/// Appends the members to `order`: first this node, if it is among them, and then repeatedly the cheaper of two random ones.
 fn by_two_choices(
     members: &mut [(u8, (u64, NodeId))],
     me: NodeId,
@@ -71,8 +68,7 @@ fn by_two_choices(
     }
 }
 
-/// Returns the index of the cheaper of two members that the dice choose. If both cost the same, it is the first of the
-/// two, which is random.
+/// Returns the index of the cheaper of two members chosen by `random`. On a tie it is the first of the two, which is random.
 fn cheaper_of_two(members: &[(u8, (u64, NodeId))], dice: u64) -> usize {
     let one = dice as usize % members.len();
     let other = (one + 1 + (dice >> 32) as usize % (members.len() - 1)) % members.len();

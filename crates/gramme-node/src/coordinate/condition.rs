@@ -1,9 +1,8 @@
-//! Conditional writes: the coordinator reads the homes, compares, and then writes over what it read.
+//! Conditional writes: the coordinator reads the homes, checks the condition, and then overwrites what it read.
 //!
-//! All conditional writes of a key go to its first home within reach. That home checks them one after the other, so
-//! that only one of several writes with the same condition is applied. While nodes disagree about which home that is
-//! (one fails, or the network is cut), two writers at two coordinators may both find what they expect. Then both writes
-//! are kept, as siblings.
+//! All conditional writes of a key go to its first reachable home. That home checks them one at a time, so only one of several writes with
+//! the same condition is applied. While nodes disagree about which home that is (during a failure or a network partition), the condition
+//! may hold for two writers at two coordinators. Both writes are then kept, as siblings.
 
 use crate::coordinate::get;
 use crate::env::Mono;
@@ -13,9 +12,8 @@ use gramme_core::bucket::Level;
 use gramme_core::{Outcome, PartitionId};
 use gramme_wire::{Failure, Put, Reason};
 
-/// Reads the key and checks whether it is as the put expects, if it expects anything. If enough homes are within reach, only the answers of
-/// homes count. If the read shows an earlier attempt at this put, the check passes, and the coordinator adopts that
-/// attempt.
+/// Reads the key and checks the put's condition, if it has one. If enough homes are reachable, only their replies count. If the read finds
+/// an earlier attempt at this put, the check passes, and the coordinator adopts that attempt.
 pub(crate) async fn check(
     node: &Node,
     partition: PartitionId,
@@ -103,7 +101,7 @@ mod tests {
         }
     }
 
-    /// `restore --anew` once skipped such a key, though every read said that it had no value.
+    /// Otherwise `restore --anew` would skip such a key, although every read says that it has no value.
     #[test]
     fn a_value_that_a_later_delete_hides_is_absent() {
         let mut delete = written(2, Content::Tombstone).siblings()[0].clone();

@@ -9,7 +9,7 @@ use gramme_wire::transact::Receipt;
 use gramme_wire::{PeerReply, PeerRequest};
 use std::ops::RangeInclusive;
 
-/// Returns how many homes have the writes of a receipt, as soon as these are `wanted`. With `first` 0 it counts the homes that answer.
+/// Returns how many homes have a receipt's writes, as soon as `wanted` do. If `first` is 0, it counts the homes that reply.
 pub(crate) async fn confirm(node: &Node, receipt: Receipt, wanted: u8, deadline: Mono) -> u8 {
     let Receipt { partition, incarnation, first, last, .. } = receipt;
     let homes = node.live().homes(partition);
@@ -31,7 +31,7 @@ pub(crate) async fn confirm(node: &Node, receipt: Receipt, wanted: u8, deadline:
     count.min(node.layout().n() as u8)
 }
 
-/// Answers whether this node is a home that has these writes, once they are on its disk.
+/// Replies whether this node is a home that has these writes, after waiting for them to reach its disk.
 pub(crate) async fn confirm_here(
     node: &Node,
     partition: PartitionId,

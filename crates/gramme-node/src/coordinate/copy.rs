@@ -1,5 +1,5 @@
-//! Reads one page of everything in a partition, for a backup: whole records of all buckets, tombstones included. They
-//! are joined from a quorum of homes, so that a backup holds what a read at that quorum would have shown.
+//! Reads one page of a partition for a backup: complete records of all buckets, tombstones included. They are merged from a quorum of
+//! homes, so a backup contains what a quorum read would have returned.
 
 use crate::coordinate::list::gather_page;
 use crate::env::Mono;

@@ -1,9 +1,9 @@
-//! One line per step of a request, for clients that ask how it was answered (`Gramme-Explain`).
+//! Traces a request with one line per step, for clients that send `Gramme-Explain`.
 
 use crate::env::Mono;
 use crate::shard::Node;
 
-/// The lines about one request, if its client asked for them.
+/// The trace of one request, if its client asked for one.
 pub(crate) struct Explain(Option<Lines>);
 
 struct Lines {
@@ -13,12 +13,12 @@ struct Lines {
 }
 
 impl Explain {
-    /// Starts without lines. The time in each line is counted from now.
+    /// Starts an empty trace. Its times are relative to now.
     pub(crate) fn new(node: &Node, wanted: bool) -> Explain {
         Explain(wanted.then(|| Lines { node: node.clone(), began: node.0.env.now(), lines: Vec::new() }))
     }
 
-    /// Adds a line; `what` is only built if someone asked.
+    /// Adds a line. `text` is only called if the trace is wanted.
     pub(crate) fn line(&mut self, what: impl FnOnce() -> String) {
         if let Explain(Some(Lines { node, began, lines })) = self {
             let us = node.0.env.now().since(*began).as_micros();

@@ -1,17 +1,15 @@
-//! The plain way, which nearly every request takes. A request is plain while all of this holds:
+//! The fast path, which nearly every request takes. A request stays on it while all of this holds:
 //!
 //! - there is one layout, no member is lost, and this node is a home of the key;
-//! - the other homes answer, and there are two of them at most;
+//! - there are at most two other homes, and they are responsive;
 //! - this node has the key's record in memory;
-//! - the request asks for nothing more: it is no retry, and has no condition, no `min` and no `explain`. A delete has a
-//!   context.
+//! - the request needs nothing special: it is not a retry, and has no condition, `min` or `explain`. A delete has a context.
 //!
-//! Its state lies in a ring with those of the shard's other plain requests ([`crate::shard::state::Plain`]), and one task
-//! watches over all of them. As soon as anything is unusual, the request goes on the general way ([`super::get`],
-//! [`super::put`]) from where it stands: if an answer is late, or not the expected one, if a connection closes, or if the
-//! disk fails.
+//! The state of a shard's fast-path requests is in one ring buffer ([`crate::shard::state::Plain`]), and one task checks all their
+//! timeouts. As soon as anything is unusual, a request continues on the general path ([`super::get`], [`super::put`]) with its current
+//! state: if a reply is late or unexpected, a connection closes, or the disk fails.
 //!
-//! Invariant: an answer counts only for the request whose correlation number it carries, and once for each peer.
+//! Invariant: a reply counts only for the request with its correlation number, and only once per peer.
 
 mod get;
 mod put;
@@ -37,20 +35,21 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// A request that has left the plain way, with the answer that was not as expected and those that are still to come.
+/// A request that has left the fast path, with its unexpected and outstanding replies.
 pub(super) struct Left {
     pub(super) open: Open,
     pub(super) gather: Gather,
 }
 
-/// The client of a plain request. If it goes before the end, a get ends, and a put goes on.
+/// The client's handle to a fast-path request. Dropping it early cancels a get, while a put continues.
 struct Client<'n> {
     node: &'n Node,
     number: u64,
 }
 
 impl Client<'_> {
-    /// Waits for the end. If that is as expected, calls `enough` with the request and the number of its answers.
+    /// Waits for the quorum, and calls `on_quorum` with the request and its acknowledgements. Returns `Err` if the request has left the
+    /// fast path.
     async fn end<T>(&self, mut enough: impl FnMut(&mut Open, Acks) -> T) -> Result<T, Box<Left>> {
         let plain = &self.node.0.plain;
         poll_fn(|cx| {
@@ -102,7 +101,7 @@ fn left(taken: Option<Open>) -> Option<Left> {
     }
 }
 
-/// Finishes a put whose client has its answer, or has gone.
+/// Finishes a put in the background, once its client has its reply or has gone.
 fn finish(node: &Node, left: Option<Left>) {
     if let Some(left) = left.filter(|left| matches!(left.open.what, What::Put(_))) {
         node.spawn("late answers of a put", async move |node| {
@@ -111,7 +110,7 @@ fn finish(node: &Node, left: Option<Left>) {
     }
 }
 
-/// The other homes, if all of them are well.
+/// Returns the other homes, if all of them are healthy.
 fn others(node: &Node, homes: &[NodeId], now: Mono) -> Option<[Option<Asked>; PEERS_MAX]> {
     let detector = node.0.detector.borrow();
     let mut asked = [None; PEERS_MAX];
@@ -125,7 +124,7 @@ fn others(node: &Node, homes: &[NodeId], now: Mono) -> Option<[Option<Asked>; PE
     Some(asked)
 }
 
-/// Whether a plain request takes the general way for no reason; see [`crate::shard::Options::mixes_ways`].
+/// Whether to force a request onto the general path, at random, for testing; see [`crate::shard::Options::mixes_ways`].
 fn has_a_whim(node: &Node) -> bool {
     node.0.options.mixes_ways && node.0.env.random().is_multiple_of(8)
 }
@@ -138,7 +137,7 @@ fn at_once<T>(work: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-/// Sends a question to these peers.
+/// Sends a request to these peers.
 fn ask(
     node: &Node,
     number: u64,
@@ -164,7 +163,7 @@ fn ask(
     }
 }
 
-/// Takes a peer's answer, if it is to a plain request. Otherwise returns it.
+/// Handles a peer's reply if it belongs to a fast-path request. Otherwise returns it.
 pub(crate) fn answered(
     node: &Node,
     from: NodeId,
@@ -209,7 +208,7 @@ pub(crate) fn answered(
     None
 }
 
-/// Called when this node's own copy is durable, or cannot be.
+/// Called when this node's own copy has become durable, or has failed to.
 fn own_is(node: &Node, number: u64, fate: Result<(), EngineError>) {
     if fate.is_err() {
         return leave(node, number, &[]);
@@ -221,7 +220,7 @@ fn own_is(node: &Node, number: u64, fate: Result<(), EngineError>) {
     client.flatten().into_iter().for_each(Waker::wake);
 }
 
-/// Has a request leave the plain way. `news` has the answers that were not as expected.
+/// Moves a request to the general path, along with any unexpected replies.
 fn leave(node: &Node, number: u64, news: &[(NodeId, Answer)]) {
     let client = node.0.plain.with(number, |open| {
         if let Stage::General(_) = open.stage {
@@ -246,13 +245,13 @@ fn leave(node: &Node, number: u64, news: &[(NodeId, Answer)]) {
     }
 }
 
-/// Has all requests that wait for a peer leave the plain way. Called when the last connection to it has closed.
+/// Moves all requests that wait for a peer to the general path. Called when the last connection to it has closed.
 pub(crate) fn lost(node: &Node, peer: NodeId) {
     let waits = |open: &Open| open.awaited().any(|awaited| awaited == peer);
     node.0.plain.find(Mono(u64::MAX), waits).into_iter().for_each(|number| leave(node, number, &[]));
 }
 
-/// Looks every few milliseconds for requests whose answers are late.
+/// Every millisecond, moves requests whose replies are late to the general path.
 pub(crate) async fn watch_for_ever(node: Node) {
     let (env, plain) = (&node.0.env, &node.0.plain);
     loop {
@@ -289,5 +288,5 @@ fn is_late(open: &Open, detector: &Detector, may_hedge: bool, now: Mono) -> bool
 }
 
 const TICK: Duration = Duration::from_millis(1);
-/// No answer is late before this time.
+/// No reply counts as late before this time.
 const PATIENCE_MIN: Duration = Duration::from_millis(HEDGE_AFTER_MS_MIN);

@@ -1,14 +1,13 @@
-//! Chooses who coordinates a put: this node, if it is a home of the key and its disk takes writes; else the healthiest
-//! other home. If no home can be reached, it is the first healthy fallback, which may be this node. So with W = 1 the
-//! last node that a client can reach takes the write (the paper, 4.6).
+//! Chooses a put's coordinator: this node, if it is a home of the key and its disk accepts writes, or else the healthiest other home. If no
+//! home is reachable, it is the first healthy fallback, which may be this node. So with W = 1, a write succeeds as long as the client can
+//! reach any node (section 4.6 of the paper).
 //!
-//! If a candidate could not be asked, or does not answer, this node asks *one* further candidate within the deadline,
-//! with the *same request id*. If the first candidate has applied the put, the second adopts that write
-//! (`docs/protocol.md#retries`). A candidate that answers nothing at all, not even pings, does not count. This node
-//! goes on to the next one as soon as it notices, and passes over all other homes that it finds silent.
+//! If a candidate fails or does not reply, this node tries *one* more within the deadline, with the *same request id*. If the first has
+//! applied the put, the second adopts that write (`docs/protocol.md#retries`). A silent candidate, which does not even reply to pings, does
+//! not count: this node moves on as soon as it notices, and skips all other homes that it finds silent.
 //!
-//! A node that was frozen refuses the puts that waited in its sockets instead of forwarding them: a home
-//! could not tell that they are late.
+//! A node that was frozen refuses the puts that waited in its sockets instead of forwarding them, because a home could not know that they
+//! are late.
 
 use crate::coordinate::explain::Explain;
 use crate::coordinate::put::{Rest, put_here};
@@ -23,19 +22,18 @@ use gramme_core::{NodeId, Outcome, PartitionId};
 use gramme_wire::{Done, Failure, PeerReply, PeerRequest, Put, Reason};
 use std::time::Duration;
 
-/// How one candidate has answered a put that was passed to it.
+/// The result of forwarding a put to one candidate.
 enum Attempt {
     Answered(Result<Done, Failure>),
-    /// The candidate did not answer in time. It may have applied the put.
+    /// The candidate did not reply in time. It may have applied the put.
     Unanswered,
-    /// The candidate answers nothing at all, not even pings. It may have applied the put.
+    /// The candidate does not even reply to pings. It may have applied the put.
     Silent,
-    /// The candidate has surely not applied the put.
+    /// The candidate has definitely not applied the put.
     NotApplied(Reason),
 }
 
-/// Lets this node or another one coordinate a put; see the module. Returns the answer, and the work that remains on
-/// this node after the answer.
+/// Coordinates a put here or forwards it. Returns the result, and the work that remains on this node after the reply.
 pub(crate) async fn put_somewhere(
     node: &Node,
     partition: PartitionId,
@@ -46,7 +44,7 @@ pub(crate) async fn put_somewhere(
     let mut explain = Explain::new(node, put.explain);
     let mut tried = Vec::new();
     let (mut asked, mut silent) = (0, 0);
-    // If nobody else can be asked, the client learns what hinders this node.
+    // If there is no other candidate, the client gets this node's own problem as the reason.
     let mut reason = node.0.store.check().map_or_else(disk, |()| Reason::Unavailable);
     let mut outcome = Outcome::NotApplied;
     while asked < ATTEMPTS_MAX {
@@ -118,9 +116,9 @@ pub(crate) async fn put_somewhere(
     (Err(failure), Rest::nothing())
 }
 
-/// Returns how long a coordinator may be busy with the elements of a put, and silent meanwhile. If a second one took the put too, the
+/// Returns how long a coordinator may be busy, and therefore silent, with a put's elements. If a second coordinator took the put too, the
 /// collection would have each element twice. A put that clears a collection does not say how large that is, but its client has allowed
-/// more time than usual for it.
+/// extra time for it.
 fn work_of(put: &Put, left: Duration) -> Duration {
     let clears = put.op.clears_collection();
     let allowed =
@@ -139,8 +137,8 @@ fn by_size(node: &Node, put: &Put, failure: Failure) -> Failure {
     }
 }
 
-/// Adds the explain lines of earlier candidates to the last candidate's answer. If the answer is a failure, its outcome
-/// also covers what the earlier candidates may have done.
+/// Adds the trace of earlier attempts to the last candidate's result. A failure's outcome also covers what the earlier candidates may have
+/// done.
 fn after(result: Result<Done, Failure>, before: Outcome, mut lines: Vec<String>) -> Result<Done, Failure> {
     match result {
         Ok(mut done) => {
@@ -154,12 +152,12 @@ fn after(result: Result<Done, Failure>, before: Outcome, mut lines: Vec<String>)
     }
 }
 
-/// Chooses the next coordinator to try: the healthiest node, and among equals a home before a fallback. Of several
-/// homes, this node comes first, then the one that answered the client's preceding read fastest (the paper, 5), then
-/// the one that usually answers fastest. Of several fallbacks, the first on the preference list comes first.
+/// Chooses the next coordinator to try: the healthiest node, and among equals a home before a fallback. Among homes, this node comes first,
+/// then the one that replied fastest to the client's preceding read (section 5 of the paper), then the one that is usually fastest.
+/// Fallbacks are tried in the order of the preference list.
 ///
-/// Conditional puts, additions to a key and changes of collections go to its first home, whichever node their clients use.
-/// That home checks them one after the other, so that only one of several puts with the same condition is applied.
+/// Conditional puts, additions and changes of collections go to the key's first home, whichever door their clients use. That home checks
+/// them one at a time, so only one of several puts with the same condition is applied.
 fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeId]) -> Option<NodeId> {
     let me = node.id();
     let able = node.0.store.check().is_ok();
@@ -175,8 +173,7 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
     let free = list.filter(|(_, id)| !tried.contains(id) && (*id != me || able));
     let detector = node.0.detector.borrow();
     let now = node.0.env.now();
-    // Nodes that are homes by all live layouts come first. One that is a home by only some of them counts as a
-    // fallback by the others.
+    // Nodes that are homes in all live layouts come first. One that is a home in only some counts as a fallback in the others.
     let kind = |rank: usize, id: NodeId| match rank < n {
         true if live.is_home_in_all(partition, id) => 0,
         true => 1,
@@ -185,7 +182,7 @@ fn next_candidate(node: &Node, partition: PartitionId, put: &Put, tried: &[NodeI
     let best = free.min_by_key(|&(rank, id)| {
         let by_cost = rank < n && !needs_first_home;
         let order = if by_cost { detector.cost(id, now) } else { rank as u64 };
-        // Nodes should agree who decides a condition, and a short silence shows only to some.
+        // Nodes should agree on who checks a condition, and only some of them notice a short silence.
         let health = match node.health(id) {
             Health::Suspect if put.expect.is_some() && !detector.is_poor(id, now) => Health::Up,
             health => health,
@@ -205,16 +202,16 @@ async fn attempt(
 ) -> Attempt {
     node.0.env.probe(Probe::Forwarded);
     let body = PeerRequest::Forward { put: Box::new(put.clone()) };
-    // The request's deadline is `patience`, so that the candidate does not begin the put after this node has stopped
-    // waiting. A late put without a context would overwrite what was acknowledged meanwhile.
+    // The request carries this attempt's deadline, so that the candidate does not start the put after this node has stopped waiting. A late
+    // put without a context would overwrite writes that were acknowledged in the meantime.
     let mut gather = node.0.routes.fan_out(&[to], partition, body, patience);
-    // A put may take long, but a ping shows sooner whether the node answers at all. If the candidate was silent before
-    // it was asked, no better one is left, so this node waits for its answer. All homes are pinged at the same time. So
-    // if several froze together, this node notices all of them at once, and does not wait for each in turn.
+    // A put may be slow, so a ping shows sooner whether the node responds at all. If the candidate was already silent, no better one is
+    // left, and this node just waits for it. All homes are pinged together, so that if several froze, this node notices them at once
+    // instead of waiting for each.
     if !node.is_silent(to) {
         node.live().homes(partition).iter().for_each(|&home| node.ping_if_quiet(home));
         node.ping_if_quiet(to);
-        // Of two coordinators at the same time, both may find that a condition holds.
+        // With two concurrent coordinators, both might find that a condition holds.
         gather.heed_silence(put.op.is_repeatable() && put.expect.is_none() && work < PATIENCE);
     }
     match gather.next(patience).await {
@@ -232,13 +229,13 @@ async fn attempt(
     }
 }
 
-/// Whether to ask another candidate: only if the put was surely not applied, and the request itself is not at fault.
+/// Whether to try another candidate: only if the put was definitely not applied, and the request itself is not at fault.
 fn worth_another(failure: &Failure) -> bool {
     failure.reason.retryable() && failure.outcome == Outcome::NotApplied
 }
 
-/// Whether this node could not begin the put because its disk failed, its memory or hint store is full, or it lacks the elements that
-/// the put is about. Other nodes may still take the put.
+/// Whether this node could not start the put because its disk failed, its memory or hint store is full, or it lacks the elements that the
+/// put changes. Other nodes may still accept it.
 fn hands_on(failure: &Failure) -> bool {
     failure.outcome == Outcome::NotApplied
         && matches!(
@@ -248,5 +245,5 @@ fn hands_on(failure: &Failure) -> bool {
 }
 
 const ATTEMPTS_MAX: usize = 2;
-/// How long the first candidate may take: twice as long as a home waits for a silent replica before it asks a fallback.
+/// The first candidate's timeout: twice as long as a home waits for a silent replica before it uses a fallback.
 const PATIENCE: Duration = Duration::from_millis(2 * FALLBACK_AFTER_MS_MAX);

@@ -1,10 +1,9 @@
-//! Coordinates one get: asks the R best replicas, joins their answers and replies. Then it waits for the remaining
-//! answers until the deadline, and sends every home what its answer lacked (the paper, 4.5 and 5).
+//! Coordinates a get on the general path: reads from the R best replicas, merges their records and replies. Then it waits for the remaining
+//! replies until the deadline, and read-repairs any stale home (sections 4.5 and 5 of the paper).
 //!
-//! "Not found" needs the answer of at least one home whose copy is complete. If a home that lost its disk has no
-//! record, or a fallback has none, that proves nothing (`docs/protocol.md#refill`). A read with a `min` context also
-//! needs a home's answer: a fallback may still have what all homes have removed. A read without a
-//! `min` context may be answered by fallbacks alone, and then shows only what their hints have.
+//! "Not found" needs a reply from at least one complete home. A missing record proves nothing at a fallback, or at a home that lost its
+//! disk (`docs/protocol.md#refill`). A read with a `min` context also needs a home's reply, because a fallback may still have what all
+//! homes have removed. A read without `min` may be served by fallbacks alone, and then returns only what is in their hints.
 
 mod answers;
 mod behind;
@@ -40,7 +39,7 @@ pub(crate) async fn get(
     get_with(node, partition, get, None, deadline).await
 }
 
-/// Like [`get`], but waits for the answer of `primary` whatever the others say.
+/// Like [`get`], but always waits for the reply of `primary`.
 pub(super) async fn get_with(
     node: &Node,
     partition: PartitionId,
@@ -52,7 +51,7 @@ pub(super) async fn get_with(
     Reading::begin(node, partition, get, primary, deadline)?.finish(began).await
 }
 
-/// Goes on with a get that took the plain way until now.
+/// Continues a get that has left the fast path.
 pub(super) async fn go_on(
     node: &Node,
     get: Get,
@@ -79,32 +78,32 @@ struct Reading {
     primary: Option<Primary>,
     /// How the bucket shows siblings.
     mode: Mode,
-    /// The record that this node told the homes it holds; empty if it told them none.
+    /// The record that this node told the homes it has; empty if it named none.
     have: Bytes,
     /// The row in which this node keeps the record if it is a home.
     row: Bytes,
-    /// The join of all answers. It may have summaries of large collections that this node does not know yet.
+    /// The merge of all replies. It may have summaries of large collections that this node does not know yet.
     merged: Record,
     /// Whether a home lacks a value that it must have seen; see [`reclaim::Filled`].
     conflicts: bool,
     answered: Vec<Answered>,
     quorum: Quorum,
-    /// Whether a home with a complete copy has answered.
+    /// Whether a home with a complete replica has replied.
     complete_home: bool,
     /// Whether the key's only home said that it cannot read its record.
     damaged: bool,
     /// Why a node could not load the record into its memory, if one could not.
     out_of_memory: Option<Reason>,
-    /// The number of homes whose answers do not count, because their copies are incomplete.
+    /// The number of homes whose replies do not count, because their replicas are incomplete.
     incomplete: u32,
     fastest: Option<NodeId>,
     not_asked: VecDeque<NodeId>,
     gather: Gather,
     asked_peers: usize,
     hedge_at: Mono,
-    /// When this node checks whether the replicas that have not answered are alive.
+    /// When to check whether the replicas that have not replied are alive.
     listen_at: Mono,
-    /// When a replica that has not answered counts as lost, and another one is asked in its place.
+    /// When a replica that has not replied counts as lost, and another is asked in its place.
     overdue_at: Mono,
     explain: Explain,
 }
@@ -130,7 +129,7 @@ impl Reading {
         Ok(reading)
     }
 
-    /// Makes a read that has asked nobody yet. Fails if its options are invalid.
+    /// Creates a read that has sent no requests yet. Fails if its options are invalid.
     fn new(node: &Node, partition: PartitionId, get: Get, gather: Gather) -> Result<Reading, Failure> {
         let settings = node.settings(get.key.bucket());
         let n = node.live().reads().n();
@@ -169,7 +168,7 @@ impl Reading {
         })
     }
 
-    /// Adds a home that was asked at `began`, and what it has said.
+    /// Adds a home that the fast path asked at `began`, and its reply if it has arrived.
     fn was_asked(&mut self, asked: Asked, began: Mono) {
         let Asked { peer, has_it } = asked;
         self.not_asked.retain(|&id| id != peer);
@@ -180,7 +179,7 @@ impl Reading {
         }
     }
 
-    /// Waits for the answers that the client needs. Goes on in the background if others are still to come.
+    /// Waits for the replies that the client needs. Any others are handled in the background.
     async fn finish(mut self, began: Mono) -> Result<Got, Failure> {
         let node = self.node.clone();
         let result = self.until_complete().await;
@@ -200,7 +199,7 @@ impl Reading {
         answer
     }
 
-    /// Waits until the answers are enough, and this node has all their elements. Reads again if the node that has these is gone.
+    /// Waits until there are enough replies and this node has all their elements. Reads again if the node with the elements is gone.
     async fn until_complete(&mut self) -> Result<Option<NodeId>, Failure> {
         for _ in 0..LOOKS_MAX {
             let fastest = self.until_answered().await?;
@@ -219,7 +218,7 @@ impl Reading {
         Err(self.failure())
     }
 
-    /// Waits until the answers are enough. Returns the home that answered first.
+    /// Waits until there are enough replies. Returns the home that replied first.
     async fn until_answered(&mut self) -> Result<Option<NodeId>, Failure> {
         loop {
             if self.is_enough() {
@@ -228,12 +227,11 @@ impl Reading {
             if self.lacks_primary() {
                 return Err(Failure::not_applied(Reason::Locked));
             }
-            // The only home cannot read its record. An answer from the fallbacks' hints alone would look like the whole
-            // record.
+            // The only home cannot read its record. A result from the fallbacks' hints alone would look like the complete record.
             if self.damaged {
                 return Err(self.failure());
             }
-            // Asks more replicas until the expected answers can be enough, or nobody is left to ask.
+            // Ask more replicas until the expected replies can suffice, or none is left.
             while self.needs_more() && self.ask_next() {}
             match self.gather.next(self.hedge_at.min(self.listen_at)).await {
                 Step::Answer(peer, answer) => self.take(peer, answer),
@@ -261,7 +259,7 @@ impl Reading {
         }
     }
 
-    /// Notes whether a replica has given its record. This node does without its own if it cannot read it.
+    /// Records whether the primary has returned its record. If this node is the primary and cannot read its own, it continues without.
     fn note_primary(&mut self, from: NodeId, has_answered: bool) {
         if self.primary == Some(Primary::Awaited(from)) {
             let is_done = has_answered || from == self.node.id();
@@ -269,16 +267,15 @@ impl Reading {
         }
     }
 
-    /// Whether the answers show a client everything that its `min` context covers. Homes remove tombstones, so the
-    /// context may no longer cover a delete that the client has seen. A fallback may still have the deleted value, so a
-    /// home must have answered.
+    /// Whether the replies include everything that the client's `min` context covers. Homes remove tombstones, so the context may no longer
+    /// cover a delete that the client has seen. A fallback may still have the deleted value, so a home must have replied.
     fn session_holds(&self) -> bool {
         let replies = || self.answered.iter().map(Answered::reply);
         let holds = |min: &Context| self.complete_home && reclaim::session_holds(&min.clock, replies());
         self.get.min.as_ref().is_none_or(holds)
     }
 
-    /// Whether another replica must be asked, because the answers that are still expected cannot be enough.
+    /// Whether another replica must be asked, because the outstanding replies cannot suffice.
     fn needs_more(&self) -> bool {
         match self.quorum.verdict() {
             Verdict::Impossible => true,
@@ -317,7 +314,7 @@ impl Reading {
         }
     }
 
-    /// Notes that a replica was asked at `began`, and how long this read waits for it before it asks another one.
+    /// Records that a replica was asked at `began`, and sets the timers for asking another one.
     fn expect(&mut self, replica: NodeId, began: Mono) {
         self.quorum.asked(replica, self.live.reads().is_home(self.partition, replica));
         let detector = self.node.0.detector.borrow();
@@ -325,8 +322,7 @@ impl Reading {
         self.listen_at = self.listen_at.min(began + detector.fallback_after(replica));
     }
 
-    /// Called when no answer has come for some time. Asks another replica in place of each one that answers nothing at
-    /// all, and hedges if a replica is only slow.
+    /// Called when no reply has arrived for some time. Replaces each silent replica with another, and hedges if a replica is merely slow.
     fn look_up(&mut self) {
         let now = self.node.0.env.now();
         if now >= self.listen_at {
@@ -343,8 +339,8 @@ impl Reading {
         }
     }
 
-    /// Asks one more replica, if the budget for hedges allows it, so that clients do not notice a slow replica. If an
-    /// answer is overdue, its replica counts as lost, and another one is asked whatever the budget says.
+    /// Asks one more replica if the hedging budget allows, so that clients do not notice a slow one. If a reply is overdue, its replica
+    /// counts as lost, and another is asked regardless of the budget.
     fn hedge(&mut self) {
         let now = self.node.0.env.now();
         let overdue = now >= self.overdue_at;
@@ -390,7 +386,7 @@ impl Reading {
     }
 }
 
-/// The node whose answer a Redis command needs.
+/// The state of the primary, whose reply a Redis command needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Primary {
     Awaited(NodeId),
@@ -408,7 +404,7 @@ impl Primary {
 struct Answered {
     node: NodeId,
     home: bool,
-    /// The record as it came; empty if the replica has none.
+    /// The record as received; empty if the replica has none.
     encoded: Bytes,
     record: Rc<Record>,
     frontier: Frontier,

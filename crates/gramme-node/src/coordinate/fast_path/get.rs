@@ -1,4 +1,4 @@
-//! Begins gets on the plain way.
+//! Starts gets on the fast path.
 
 use super::{Client, ask, has_a_whim, others, own_is};
 use crate::env::Mono;
@@ -23,7 +23,7 @@ pub(crate) async fn get(
     get_with(node, partition, get, None, deadline).await
 }
 
-/// Coordinates a get whose answers include that of `primary`. Fails with [`gramme_wire::Reason::Locked`] if that node refuses or is
+/// Coordinates a get whose replies must include that of `primary`. Fails with [`gramme_wire::Reason::Locked`] if that node refuses or is
 /// silent.
 pub(crate) async fn get_with(
     node: &Node,
@@ -55,7 +55,7 @@ pub(crate) async fn get_with(
     })
 }
 
-/// Asks as many homes as the get needs, if it is plain. Returns this node's own record.
+/// If the get qualifies for the fast path, sends it to as many homes as it needs, and returns this node's own record.
 fn begin_get<'n>(
     node: &'n Node,
     partition: PartitionId,

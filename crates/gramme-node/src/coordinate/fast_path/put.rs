@@ -1,4 +1,4 @@
-//! Begins puts on the plain way.
+//! Starts puts on the fast path.
 
 use super::{Client, ask, at_once, has_a_whim, others, own_is};
 use crate::coordinate::put::{Origin, builds_on, check};
@@ -12,7 +12,7 @@ use gramme_core::PartitionId;
 use gramme_core::limits::IN_FLIGHT_MAX;
 use gramme_wire::{Done, Failure, PeerRequest, Put};
 
-/// Coordinates a put. `None` if it must take the general way from its start; then nothing was written.
+/// Coordinates a put. Returns `None`, without writing anything, if it must take the general path from the start.
 pub(crate) async fn put(
     node: &Node,
     partition: PartitionId,
@@ -23,7 +23,7 @@ pub(crate) async fn put(
     Some(begin_put(node, partition, put, Origin::Client(came), deadline)?.finish().await)
 }
 
-/// A put that is stored here, and on its way to the other homes.
+/// A put that has been stored locally and sent to the other homes.
 pub(crate) struct PlainPut<'n>(Client<'n>);
 
 impl PlainPut<'_> {
@@ -44,7 +44,7 @@ impl PlainPut<'_> {
     }
 }
 
-/// Stores the put here and sends it to the other homes, if it is plain.
+/// If the put qualifies for the fast path, stores it locally and sends it to the other homes.
 pub(in crate::coordinate) fn begin_put<'n>(
     node: &'n Node,
     partition: PartitionId,
