@@ -1,19 +1,15 @@
-//! Sends a store requests as many clients would, and measures how long each takes. The store may be Gramme, Redis, or any
-//! other that speaks Redis' protocol.
+//! A load generator that simulates many clients, and measures the latency of each request. The store may be Gramme, Redis, or any other
+//! that speaks the Redis protocol.
 //!
-//! With a given *rate* the load is an *open loop*: each request is due at a fixed time, whether the store keeps up or not,
-//! and its latency counts from that time. So a store that stands still for a second makes a second's worth of requests
-//! late, as it would for real users. Without a rate, each client sends its next request when it has the last answer.
+//! With a *rate*, the load is an *open loop*: each request is due at a fixed time, whether or not the store keeps up, and its latency
+//! counts from that time. So a store that stalls for a second delays a second's worth of requests, as it would for real users. Without a
+//! rate, the load is a closed loop: each client sends its next request when it has the last reply.
 //!
-//! A request that breaks, or is not answered in time, is sent once more, to the next node. It fails if both attempts do.
+//! A request that fails or times out is retried once, at the next node. It counts as failed if both attempts fail.
 //!
-//! ```text
-//! mix    which operation comes next, on which key      keys    how keys are spread
-//! run    the loop: sends what is due, takes answers     link    a connection, speech: what is said on it
-//! tally  latencies, failures and gaps                   check   whether acknowledged writes are still there
-//! pace   when operations are due                        cpu     the processor time of the servers
-//! plot   a result as a picture                          commands  counters, lists and scripts, in a loop of their own
-//! ```
+//! `mix`, `keys` and `pace` choose the next operation, its key and its due time. `run` is the event loop, and `link` a connection. `tally`
+//! collects the results, `check` verifies acknowledged writes, `cpu` measures the servers' CPU time, and `plot` draws charts. `commands`
+//! benchmarks counters, lists and scripts in a separate loop.
 
 mod check;
 mod commands;

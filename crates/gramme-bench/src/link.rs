@@ -1,4 +1,4 @@
-//! A connection that never blocks: the loop writes and reads what is possible at the moment.
+//! A non-blocking connection, with optional TLS.
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::pki_types::ServerName;
@@ -10,11 +10,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// How the clients use TLS.
+/// The clients' TLS configuration.
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub config: Arc<ClientConfig>,
-    /// The name for which the certificate of a node must be. That of any other node must be for its address.
+    /// The server name to verify for each node. Nodes that are not listed are verified by IP address.
     pub names: BTreeMap<SocketAddr, ServerName<'static>>,
 }
 
@@ -32,12 +32,12 @@ pub(crate) struct Link {
     socket: TcpStream,
     tls: Option<Box<ClientConnection>>,
     is_connected: bool,
-    /// What is to be sent, of which `sent` bytes have gone.
+    /// The output buffer, of which `sent` bytes have been sent.
     pub(crate) output: Vec<u8>,
     sent: usize,
-    /// What has arrived and was not understood yet.
+    /// Received bytes that have not been parsed yet.
     pub(crate) input: Vec<u8>,
-    /// Whether the answer to the greeting has not come yet.
+    /// Whether the reply to AUTH is still pending.
     pub(crate) awaits_hello: bool,
 }
 
@@ -72,7 +72,7 @@ impl Link {
             || self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
-    /// Returns the socket with the events that this connection waits for.
+    /// Returns the socket with the events to poll for.
     pub(crate) fn awaited(&self) -> PollFd<'_> {
         PollFd::new(
             &self.socket,
@@ -89,27 +89,27 @@ impl Link {
         Ok(link)
     }
 
-    /// Waits for this connection alone, and then sends and takes what is possible.
+    /// Polls this connection alone, and then sends and receives what it can.
     pub(crate) fn wait(&mut self, until: Instant) -> io::Result<()> {
         let left = until.checked_duration_since(Instant::now()).ok_or(ErrorKind::TimedOut)?;
-        // If the wait is interrupted, the caller comes back.
+        // If the wait is interrupted, the caller loops.
         let _ = poll(&mut [self.awaited()], Timespec::try_from(left).ok().as_ref());
         self.push_and_pull()
     }
 
-    /// Sends what the socket takes now, and once all has gone, takes what has arrived.
+    /// Sends what the socket accepts now. Once everything is sent, reads what has arrived.
     pub(crate) fn push_and_pull(&mut self) -> io::Result<()> {
         self.push()?;
         if self.is_sending() { Ok(()) } else { self.pull() }
     }
 
-    /// Sends what the socket takes now.
+    /// Sends what the socket accepts now.
     pub(crate) fn push(&mut self) -> io::Result<()> {
         if !self.is_connected {
             if let Some(e) = self.socket.take_error()? {
                 return Err(e);
             }
-            // While the connection is being made, nobody is at the other end.
+            // There is no peer address until the connection is established.
             match self.socket.peer_addr() {
                 Ok(_) => self.is_connected = true,
                 Err(_) => return Ok(()),
@@ -136,7 +136,7 @@ impl Link {
         Ok(())
     }
 
-    /// Takes what has arrived. Fails if the other side has closed the connection.
+    /// Reads what has arrived. Fails if the other side has closed the connection.
     fn pull(&mut self) -> io::Result<()> {
         loop {
             let had = self.input.len();
@@ -155,7 +155,7 @@ impl Link {
         }
     }
 
-    /// With TLS, replaces the input from this place on by what it says.
+    /// With TLS, replaces the input from offset `from` with its plaintext.
     fn decrypt(&mut self, from: usize) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         let records: Vec<u8> = self.input.drain(from..).collect();

@@ -1,16 +1,16 @@
-//! What clients do: which operations, how often each, on which keys, with values of which size.
+//! The workload: the mix of operations, the keys and the value size.
 
 use crate::keys::{Keys, Spread};
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
-/// How many of a hundred operations are of each kind. The rest are updates.
+/// The percentage of each kind of operation. The rest are updates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mix {
     pub reads: u8,
     /// Writes of a new key.
     pub inserts: u8,
-    /// Reads of a key, each followed by a write of it.
+    /// Read-modify-write operations.
     pub modifies: u8,
 }
 
@@ -18,16 +18,16 @@ pub struct Mix {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Workload {
     pub mix: Mix,
-    /// How they are spread over the keys.
+    /// The distribution of requests over the keys.
     pub spread: Spread,
-    /// How many keys there are at first.
+    /// The initial number of keys.
     pub keys: u64,
-    /// How long values are, in bytes.
+    /// The value size in bytes.
     pub size: usize,
 }
 
 impl Mix {
-    /// Reads, and updates for the rest.
+    /// A mix with this percentage of reads, and updates for the rest.
     pub fn of_reads(percent: u8) -> Mix {
         Mix { reads: percent, inserts: 0, modifies: 0 }
     }
@@ -58,11 +58,11 @@ pub(crate) enum Kind {
 pub(crate) struct Operation {
     pub(crate) kind: Kind,
     pub(crate) key: u64,
-    /// Names the value that is written. No other write has the same number.
+    /// Identifies the written value. It is unique to this write.
     pub(crate) number: u64,
 }
 
-/// Draws one operation after the other.
+/// Generates random operations.
 pub(crate) struct Draw {
     mix: Mix,
     keys: Keys,

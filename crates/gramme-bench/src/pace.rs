@@ -1,4 +1,4 @@
-//! When the operations of an open loop are due.
+//! The schedule of an open loop.
 
 use std::f64::consts::TAU;
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 /// How many operations are due each second.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// The number, or the highest number if the load changes.
+    /// Operations per second; the peak rate if the load varies.
     pub rate: f64,
-    /// The load rises and falls so many times during the run, as it does over days. With 0 it stays the same.
+    /// The number of simulated day-night cycles during the run. With 0, the load is constant.
     pub days: u32,
 }
 
-/// At night there is this part of the highest load.
+/// The load at night, as a fraction of the peak.
 const NIGHT: f64 = 0.2;
 
 impl Pace {
@@ -24,7 +24,7 @@ impl Pace {
         due + 1.0 / (self.rate * part)
     }
 
-    /// Returns how many operations are due in all.
+    /// Returns the total number of operations that are due in a run.
     pub(crate) fn all(self, run: Duration) -> u64 {
         let mean = if self.days == 0 { 1.0 } else { (1.0 + NIGHT) / 2.0 };
         (self.rate * mean * run.as_secs_f64()) as u64

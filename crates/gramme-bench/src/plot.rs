@@ -1,16 +1,16 @@
-//! Draws results as an SVG picture: the operations of each second, and how long they took.
+//! Draws results as an SVG chart of throughput and latency over time.
 
 use crate::tally::{Report, Second};
 use std::fmt::Write;
 
-/// The plot of one figure over time.
+/// The plot of one metric over time.
 struct Panel {
     title: &'static str,
     top: f64,
-    /// The least and the greatest value that fit.
+    /// The range of the y axis.
     from: f64,
     to: f64,
-    /// Whether each step upwards is ten times the last one.
+    /// Whether the y axis is logarithmic.
     by_tens: bool,
 }
 
@@ -22,10 +22,10 @@ const HEIGHT: f64 = 190.0;
 const LEFT: f64 = 70.0;
 const TOP: f64 = 56.0;
 const GAP: f64 = 46.0;
-/// Told apart by people who confuse red and green, too (Okabe and Ito).
+/// The Okabe-Ito palette, which is safe for red-green colour blindness.
 const COLOURS: [&str; 6] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9"];
 
-/// Draws these results, each with its name, into one picture.
+/// Draws these named results in one chart.
 pub fn svg(title: &str, results: &[(&str, &Report)]) -> String {
     let seconds = results.iter().map(|(_, report)| report.timeline.len()).max().unwrap_or(0).max(2);
     let lines = |value: fn(&Second) -> Option<f64>| -> Vec<Line> {
@@ -115,7 +115,7 @@ impl Panel {
         }
     }
 
-    /// Draws a line, which breaks off where a second has no value.
+    /// Draws a line, with gaps for seconds that have no value.
     fn line(&self, out: &mut String, line: &Line, seconds: usize, colour: &str, style: &str) {
         for part in line.iter().enumerate().collect::<Vec<_>>().split(|(_, value)| value.is_none()) {
             let points: Vec<String> = part

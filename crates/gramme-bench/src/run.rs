@@ -1,4 +1,4 @@
-//! A run: writes every key once, lets the clients work, and reads the keys again if their writes are to be checked.
+//! A benchmark run: writes every key once, runs the clients, and optionally rereads the keys to verify the writes.
 
 mod fleet;
 
@@ -13,57 +13,57 @@ use fleet::{Done, Fleet, Next, Work, name_of, number_in};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// A load, and the store that gets it.
+/// The configuration of a run, including the target store.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// The addresses of the nodes. The clients begin at one after the other.
+    /// The addresses of the nodes. Clients are assigned to them round-robin.
     pub nodes: Vec<SocketAddr>,
     pub door: Door,
     pub tls: Option<Tls>,
-    /// The token or password, if the store wants one.
+    /// The token or password, if the store requires one.
     pub token: Option<String>,
-    /// How many replicas Redis must confirm each write from, if it is Redis.
+    /// The number of replicas that must confirm each write through `WAIT`, for Redis.
     pub wait: Option<u32>,
     pub workload: Workload,
     /// How many clients there are.
     pub clients: usize,
-    /// How many operations each client sends at once, before it reads the answers.
+    /// How many operations each client sends before it reads the replies.
     pub pipeline: usize,
-    /// How many operations are due. Without it, each client sends its next request when it has the last answer.
+    /// The open loop's schedule. Without it, each client sends its next request when it has the last reply.
     pub pace: Option<Pace>,
-    /// How long the clients work.
+    /// How long the measured phase lasts.
     pub duration: Duration,
-    /// How long a client waits for an answer.
+    /// How long a client waits for a reply.
     pub patience: Duration,
     /// The seed of all random choices.
     pub seed: u64,
     /// Whether every key is written once before the run.
     pub fills: bool,
-    /// Whether the keys are read after the run, to see that they show the last acknowledged writes.
+    /// Whether the keys are reread after the run, to verify that they have the last acknowledged writes.
     pub checks: bool,
-    /// The server's processes, whose processor time counts. Their children count too.
+    /// The server processes whose CPU time is measured, including their children.
     pub processes: Vec<u32>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub enum Stage<'a> {
-    /// It writes every key: so many of so many are written.
+    /// Writing every key: the number written, and the total.
     Filling(u64, u64),
-    /// The clients work: the last second, and how many have passed.
+    /// Running: the last second's results, and the number of seconds elapsed.
     Working(&'a Second, usize),
-    /// It reads the keys again: so many of so many are read.
+    /// Rereading the keys: the number read, and the total.
     Checking(u64, u64),
 }
 
-/// The least length of a value that tells which write it is from.
+/// The minimum value size that can identify its write.
 pub const CHECKED_SIZE_MIN: usize = 16;
-/// The keys are written and read again by at least this many clients.
+/// The minimum number of clients for the fill and check phases.
 const FILLERS_MIN: usize = 256;
-/// So many clients wait longer than those that are measured.
+/// With so many clients, those phases need a longer timeout than the measured one.
 const FILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Load {
-    /// Runs the load, and calls `told` now and then with how far it is.
+    /// Runs the load, and calls `progress` periodically.
     pub fn run(&self, mut told: impl FnMut(Stage<'_>)) -> Result<Report, String> {
         let speech = Speech { door: self.door, token: self.token.clone(), wait: self.wait };
         let mut check = self.checks.then(Check::default);
@@ -123,7 +123,7 @@ impl Load {
     }
 }
 
-/// The clients' work during the run.
+/// The measured phase of a run.
 struct Mixed<'a> {
     draw: Draw,
     tally: Tally,
@@ -181,7 +181,7 @@ impl Work for Mixed<'_> {
     }
 }
 
-/// One operation on each of these keys: a write before the run, or a read after it.
+/// One operation on each key: a write before the run, or a read after it.
 struct Each<'a> {
     kind: Kind,
     all: Vec<u64>,
@@ -189,11 +189,11 @@ struct Each<'a> {
     done: u64,
     check: &'a mut Option<Check>,
     told: &'a mut dyn FnMut(Stage<'_>),
-    /// Why the first write has failed. The rest is then left out.
+    /// Why the first write failed. The remaining keys are then skipped.
     failure: Option<String>,
 }
 
-/// How many keys are written or read between two calls of `told`.
+/// How many keys are written or read between two calls of `progress`.
 const BETWEEN_CALLS: u64 = 1000;
 
 impl<'a> Each<'a> {

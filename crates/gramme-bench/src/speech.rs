@@ -1,4 +1,4 @@
-//! What is said on a connection: Redis' protocol, or HTTP as Gramme speaks it.
+//! Encodes requests and parses responses, in RESP or in Gramme's HTTP API.
 
 use crate::mix::Kind;
 use serde::{Deserialize, Serialize};
@@ -16,12 +16,12 @@ pub enum Door {
     Http,
 }
 
-/// How clients speak to the store.
+/// The protocol and credentials that the clients use.
 #[derive(Clone, Debug)]
 pub(crate) struct Speech {
     pub(crate) door: Door,
     pub(crate) token: Option<String>,
-    /// How many replicas Redis must confirm a write from (`WAIT`).
+    /// The number of replicas that must confirm a write in Redis (`WAIT`).
     pub(crate) wait: Option<u32>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) enum Answer {
     Done,
     /// There is no such key.
     Nothing,
-    /// The value, as a part of the input.
+    /// The value, as a range of the input.
     Value(Range<usize>),
     /// The store refuses the request, for this reason.
     Refused(String),
@@ -40,7 +40,7 @@ pub(crate) enum Answer {
 const WAIT_MS: &str = "1000";
 
 impl Speech {
-    /// Says who the client is. Returns whether an answer follows.
+    /// Writes the authentication request, if one is needed. Returns whether to expect a reply.
     pub(crate) fn hello(&self, out: &mut Vec<u8>) -> bool {
         match (self.door, &self.token) {
             (Door::Resp, Some(token)) => {
@@ -84,8 +84,7 @@ impl Speech {
         out.extend_from_slice(b"\r\n");
     }
 
-    /// Reads the answer to a request. Returns it with its length, or `None` if it is not whole yet. Fails if the bytes
-    /// are no answer.
+    /// Parses the response to a request. Returns it with its length, or `None` if it is incomplete. Fails on a protocol error.
     pub(crate) fn answer(&self, input: &[u8], to: Kind) -> Result<Option<(Answer, usize)>, String> {
         match self.door {
             Door::Http => http(input),
@@ -114,7 +113,7 @@ fn say(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     let _ = out.write_fmt(text);
 }
 
-/// Reads the answer to a SET and the one to the WAIT after it.
+/// Parses the reply to the WAIT that follows a SET.
 fn confirmed(input: &[u8], end: usize, wanted: u32) -> Result<Option<(Answer, usize)>, String> {
     let Some((reply, after)) = Reply::read(input, end)? else { return Ok(None) };
     let answer = match reply {
@@ -135,13 +134,13 @@ fn resp(input: &[u8]) -> Result<Option<(Answer, usize)>, String> {
         Reply::Text(value) => Answer::Value(value),
         Reply::Refusal(why) => Answer::Refused(why),
         Reply::Number(_) | Reply::Array(_) => {
-            return Err("the server answers in a way that no store does".into());
+            return Err("the server sent an unexpected reply type".into());
         }
     };
     Ok(Some((answer, end)))
 }
 
-/// A reply in Redis' protocol.
+/// A RESP reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     Line(String),
@@ -153,7 +152,7 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    /// Reads the reply that begins at `at`. Returns it with its end, or `None` if it is not whole yet.
+    /// Parses the reply that begins at `at`. Returns it with its end offset, or `None` if it is incomplete.
     pub(crate) fn read(input: &[u8], at: usize) -> Result<Option<(Reply, usize)>, String> {
         let Some(line_len) = input[at..].windows(2).position(|two| two == b"\r\n") else { return Ok(None) };
         let (line, after) = (&input[at..at + line_len], at + line_len + 2);
@@ -216,7 +215,7 @@ fn http(input: &[u8]) -> Result<Option<(Answer, usize)>, String> {
     Ok(Some((answer, end)))
 }
 
-/// Which node of a Redis Cluster has which keys.
+/// A Redis Cluster's map from hash slots to nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots {
     pub(crate) nodes: Vec<SocketAddr>,
@@ -226,7 +225,7 @@ pub(crate) struct Slots {
 const SLOTS: usize = 16_384;
 
 impl Slots {
-    /// Reads the answer to `CLUSTER SLOTS`. Returns `None` if the server is no Redis Cluster.
+    /// Parses the reply to `CLUSTER SLOTS`. Returns `None` if the server is not a Redis Cluster.
     pub(crate) fn read(input: &[u8], reply: &Reply) -> Option<Slots> {
         let Reply::Array(ranges) = reply else { return None };
         let mut slots = Slots { nodes: Vec::new(), node_of: vec![0; SLOTS] };
@@ -247,13 +246,13 @@ impl Slots {
         (!slots.nodes.is_empty()).then_some(slots)
     }
 
-    /// Returns the place of the node that has a key.
+    /// Returns the index of the node that owns a key.
     pub(crate) fn node_of(&self, key: &str) -> usize {
         usize::from(self.node_of[usize::from(crc16(key.as_bytes())) % SLOTS])
     }
 }
 
-/// The checksum by which Redis Cluster spreads keys (CRC-16/XMODEM).
+/// The checksum that Redis Cluster uses to map keys to slots (CRC-16/XMODEM).
 fn crc16(bytes: &[u8]) -> u16 {
     bytes.iter().fold(0, |sum, byte| {
         (0..8).fold(sum ^ (u16::from(*byte) << 8), |sum, _| {
@@ -270,7 +269,7 @@ mod tests {
         Speech { door, token: Some("secret".into()), wait }
     }
 
-    /// Reads an answer in every possible pair of pieces.
+    /// Parses a response, and checks that every proper prefix of it is incomplete.
     fn answer(speech: &Speech, to: Kind, bytes: &[u8]) -> Answer {
         for cut in 0..bytes.len() {
             assert_eq!(speech.answer(&bytes[..cut], to), Ok(None), "cut at {cut}");

@@ -1,4 +1,4 @@
-//! Counts what happened during a run, and sums it up.
+//! Collects a run's latencies and failures, and summarizes them in a report.
 
 use crate::check::Checked;
 use crate::mix::{Kind, Workload};
@@ -8,19 +8,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long operations took, in microseconds.
+/// Latency percentiles, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
     pub count: u64,
-    /// Half of them took at most this long.
     pub p50_us: u64,
-    /// 90 of 100.
     pub p90_us: u64,
-    /// 99 of 100.
     pub p99_us: u64,
-    /// 999 of 1,000.
+    /// The 99.9th percentile.
     pub p999_us: u64,
-    /// 9,999 of 10,000.
+    /// The 99.99th percentile.
     pub p9999_us: u64,
     pub max_us: u64,
 }
@@ -30,11 +27,10 @@ pub struct Second {
     /// The operations that succeeded.
     pub done: u64,
     pub failed: u64,
-    /// Half of them took at most this long, in microseconds.
+    /// The median latency, in microseconds.
     pub p50_us: u64,
-    /// 99 of 100.
     pub p99_us: u64,
-    /// 999 of 1,000.
+    /// The 99.9th percentile.
     pub p999_us: u64,
 }
 
@@ -49,7 +45,7 @@ pub struct Report {
     pub pipeline: usize,
     /// The operations per second that were due, in an open loop.
     pub rate: Option<f64>,
-    /// How many times the load rose and fell, as over days.
+    /// The number of simulated day-night cycles.
     #[serde(default)]
     pub days: u32,
     /// How long the run took, in seconds.
@@ -57,7 +53,7 @@ pub struct Report {
     /// The operations per second that succeeded.
     pub done_per_second: f64,
     pub reads: Latency,
-    /// How long writes took. A read with the write after it counts as one of these.
+    /// The latency of writes. A read-modify-write counts as one write.
     pub writes: Latency,
     /// Reads that found no value.
     pub missing: u64,
@@ -67,18 +63,18 @@ pub struct Report {
     pub retried: u64,
     /// The operations that were due and never sent, because all clients were waiting.
     pub unsent: u64,
-    /// The most frequent reasons of failures, with how often each was given.
+    /// The most frequent failure reasons, with their counts.
     pub reasons: Vec<(String, u64)>,
     /// The longest time in which no operation succeeded, in microseconds.
     pub gap_us: u64,
-    /// The processor time of the servers for each operation, in microseconds, if their processes were named.
+    /// The servers' CPU time per operation in microseconds, if their processes were given.
     pub cpu_us: Option<f64>,
-    /// Whether acknowledged writes are still there, if that was checked.
+    /// Whether acknowledged writes survived, if that was checked.
     pub checked: Option<Checked>,
     pub timeline: Vec<Second>,
 }
 
-/// The counts of a run that goes on.
+/// The counts of a run in progress.
 pub(crate) struct Tally {
     began: Instant,
     last_success: Instant,
@@ -95,7 +91,7 @@ pub(crate) struct Tally {
 }
 
 const REASONS_SHOWN: usize = 5;
-/// Reasons beyond this many are not told apart.
+/// Further distinct reasons are counted together.
 const REASONS_MAX: usize = 100;
 const LATENCY_MAX_US: u64 = 10 * 60 * 1_000_000;
 
@@ -121,7 +117,7 @@ impl Tally {
         }
     }
 
-    /// Ends the seconds that have passed. Returns the last of them if there is a new one.
+    /// Closes the seconds that have elapsed. Returns the last one, if any is new.
     pub(crate) fn turn(&mut self, now: Instant) -> Option<&Second> {
         let passed = now.saturating_duration_since(self.began).as_secs() as usize;
         if passed <= self.timeline.len() {
@@ -158,7 +154,7 @@ impl Tally {
         *self.reasons.entry(if is_known { why } else { "other reasons".into() }).or_default() += 1;
     }
 
-    /// Sums the run up.
+    /// Summarizes the run.
     pub(crate) fn end(mut self, now: Instant, workload: Workload, door: Door, clients: usize) -> Report {
         self.turn(now);
         let seconds = now.saturating_duration_since(self.began).as_secs_f64().max(0.001);

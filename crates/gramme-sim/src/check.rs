@@ -61,11 +61,11 @@ pub fn all(evidence: &Evidence) -> Vec<Violation> {
 const HOLDS_ALWAYS: [&str; 6] =
     [no_loss::RULE, convergence::RULE, phantom::RULE, frozen::RULE, lists::RULE, ring::RULE];
 
-/// What the evidence says of the writes of each key.
+/// The evidence about each key's writes.
 struct Writes<'a> {
     of_key: BTreeMap<&'a Key, Vec<&'a PutOp>>,
     dots: BTreeMap<RequestId, BTreeSet<Dot>>,
-    /// For each key, the dots of tombstones that no client wrote, because nodes replaced expired values by them.
+    /// For each key, the dots of tombstones that no client wrote, but with which nodes replaced expired values.
     burials: BTreeMap<Key, BTreeSet<Dot>>,
     buries: bool,
 }
@@ -94,23 +94,22 @@ impl<'a> Writes<'a> {
         self.of_key.get(key).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Returns the dots of a write: none if no client was ever shown it, several if it was retried.
+    /// Returns the dots of a write: none if no client ever saw it, several if it was retried.
     fn dots(&self, request: RequestId) -> &BTreeSet<Dot> {
         self.dots.get(&request).unwrap_or(&NONE)
     }
 
-    /// Whether `by` may have replaced `op`. One way: the client of `by` had been shown a dot of `op`. The other way:
-    /// `by` overwrites whatever its coordinator finds, and an attempt at `by` was still under way when `op` began.
-    /// Attempts that the client had given up count too, because a write that is tried twice may be carried out twice.
+    /// Whether `by` may have replaced `op`. Either the client of `by` had seen a dot of `op`, or `by` overwrites whatever its coordinator
+    /// finds and an attempt at it was still in flight when `op` began. Abandoned attempts count too, because a retried write may be
+    /// executed twice.
     fn may_replace(&self, by: &PutOp, op: &PutOp) -> bool {
         let knew = |dots: &BTreeSet<Dot>| dots.iter().any(|&dot| by.shown.covers(dot));
         let shown = by.sent.is_some() && (knew(self.dots(op.request)) || knew(self.burials_of(op)));
         by.request != op.request && (shown || (by.supersedes && by.is_under_way(op.invoked)))
     }
 
-    /// Returns the dots of the tombstones that may have replaced an expired attempt at this write before any client was
-    /// shown the attempt. Nobody knows the dot of such an attempt, so a client that was shown the tombstone counts as
-    /// having seen the write.
+    /// Returns the dots of the tombstones that may have replaced an expired attempt at this write before any client saw the attempt. The
+    /// dot of such an attempt is unknown, so a client that saw the tombstone counts as having seen the write.
     fn burials_of(&self, op: &PutOp) -> &BTreeSet<Dot> {
         let is_one = self.may_be_buried(op) && self.dots(op.request).len() < op.attempts.len();
         self.burials.get(&op.key).filter(|_| is_one).unwrap_or(&NONE)
@@ -138,8 +137,7 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// Whether `op` was acknowledged and has replaced this dot for good, judged by what the client of `op` sent and was
-/// told.
+/// Whether `op` was acknowledged and has permanently replaced this dot, judging by its request and response.
 fn replaced_by(op: &PutOp, dot: Dot) -> bool {
     let told = op.done.as_ref().filter(|_| op.supersedes);
     let of_answer = told.is_some_and(|done| done.clock.covers(dot) && dot != done.dot);

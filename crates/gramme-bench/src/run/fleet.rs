@@ -1,4 +1,4 @@
-//! The clients, on one thread: a loop that sends what is due, waits for the sockets, and takes the answers.
+//! Runs all clients on one thread, in an event loop that sends what is due, polls the sockets, and reads the replies.
 
 use crate::link::{Link, Tls};
 use crate::mix::{Kind, Operation};
@@ -8,19 +8,19 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// What the clients have to do.
+/// A source of operations for the clients.
 pub(super) trait Work {
     fn next(&mut self, now: Instant) -> Next;
-    /// Takes the result of an operation.
+    /// Receives the result of an operation.
     fn ended(&mut self, done: Done<'_>);
 }
 
 pub(super) enum Next {
-    /// This one, which was due at this time.
+    /// Run this operation, which was due at this time.
     Do(Operation, Instant),
-    /// None before this time.
+    /// Nothing is due before this time.
     Wait(Instant),
-    /// None any more.
+    /// There are no more operations.
     End,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Done<'a> {
     /// When it was first sent.
     pub(super) began: Instant,
     pub(super) at: Instant,
-    /// The value that was read, if there is one, or the reason of the failure.
+    /// The value that was read, if any, or the reason for the failure.
     pub(super) result: Result<Option<&'a [u8]>, String>,
     pub(super) was_retried: bool,
 }
@@ -52,27 +52,27 @@ pub(super) struct Fleet {
 struct Client {
     node: usize,
     links: Vec<Option<Link>>,
-    /// The operations under way, in the order in which they were sent.
+    /// The operations in flight, in the order in which they were sent.
     busy: VecDeque<Busy>,
 }
 
-/// An operation under way.
+/// An operation in flight.
 struct Busy {
     operation: Operation,
     due: Instant,
     began: Instant,
-    /// When the present request was sent.
+    /// When the current request was sent.
     sent: Instant,
-    /// Whether the present request is a read.
+    /// Whether the current request is a read.
     reads: bool,
     was_retried: bool,
 }
 
-/// Time for the first connection.
+/// The timeout for the first connection.
 const GREETING: Duration = Duration::from_secs(5);
 
 impl Fleet {
-    /// Finds out whether the store answers and is a Redis Cluster.
+    /// Checks that the store responds, and detects whether it is a Redis Cluster.
     pub(super) fn new(
         nodes: &[SocketAddr],
         tls: Option<Tls>,
@@ -90,7 +90,7 @@ impl Fleet {
             busy: VecDeque::new(),
         };
         let clients = (0..clients).map(client).collect();
-        // The keys of a pipeline would lie on different nodes of a Redis Cluster.
+        // In a Redis Cluster, a pipeline's keys would be on different nodes.
         let pipeline = if slots.is_some() { 1 } else { pipeline };
         let mut fleet =
             Fleet { nodes, tls, slots, speech, patience, pipeline, clients, value: Value::new(size) };
@@ -103,7 +103,7 @@ impl Fleet {
         let Some(tls) = &self.tls else { return };
         for (at, node) in self.nodes.iter().enumerate() {
             for client in self.clients.iter_mut().filter(|client| client.node == at) {
-                // The run meets the same failure, and reports it.
+                // The run will hit the same failure, and report it.
                 let Ok(mut link) = Link::ready(*node, Some(tls), Instant::now() + self.patience) else {
                     break;
                 };
@@ -113,7 +113,7 @@ impl Fleet {
         }
     }
 
-    /// Lets the clients work until there is nothing left to do.
+    /// Runs the clients until there is nothing left to do.
     pub(super) fn go(&mut self, work: &mut impl Work) {
         let mut idle: VecDeque<usize> = (0..self.clients.len()).collect();
         let mut is_over = false;
@@ -155,8 +155,8 @@ impl Fleet {
         }
     }
 
-    /// Waits until a client has something to do or the time `wake` has come. Returns the clients that are to look at
-    /// their connections.
+    /// Waits until a client is ready or the time `wake` has come. Returns the clients whose sockets are ready or whose requests have timed
+    /// out.
     fn wait(&self, wake: Option<Instant>) -> Vec<usize> {
         let mut busy = Vec::with_capacity(self.clients.len());
         let mut sockets = Vec::with_capacity(self.clients.len());
@@ -173,7 +173,7 @@ impl Fleet {
         let now = Instant::now();
         let left = until.map(|until| until.saturating_duration_since(now));
         let left = left.and_then(|left| Timespec::try_from(left).ok());
-        // If the wait is interrupted, no socket is ready, and the loop comes back.
+        // If the wait is interrupted, no socket is ready, and the caller loops.
         let _ = poll(&mut sockets, left.as_ref());
         let now = Instant::now();
         let is_due =
@@ -185,7 +185,7 @@ impl Fleet {
             .collect()
     }
 
-    /// Sends all operations of a client that are under way.
+    /// Sends all of a client's in-flight operations.
     fn request(&mut self, client: usize) -> Result<(), String> {
         let Client { node, links, busy } = &mut self.clients[client];
         // A Redis Cluster gets one operation at a time.
@@ -212,7 +212,7 @@ impl Fleet {
         link.push().map_err(|e| e.to_string())
     }
 
-    /// Takes what has arrived for a client. Returns whether all its operations have ended.
+    /// Processes a client's input. Returns whether all its operations have finished.
     fn listen(&mut self, client: usize, work: &mut impl Work) -> Result<bool, String> {
         let Client { node, links, .. } = &mut self.clients[client];
         let Some(link) = &mut links[*node] else { return Ok(false) };
@@ -231,7 +231,7 @@ impl Fleet {
         Ok(self.clients[client].busy.is_empty())
     }
 
-    /// Takes the answer to a client's first operation under way, if it has arrived.
+    /// Processes the reply to a client's oldest in-flight operation, if it has arrived.
     fn take(&mut self, client: usize, work: &mut impl Work) -> Result<bool, String> {
         let Client { node, links, busy } = &mut self.clients[client];
         let (Some(link), Some(doing)) = (&mut links[*node], busy.front_mut()) else { return Ok(false) };
@@ -262,14 +262,13 @@ impl Fleet {
         Ok(true)
     }
 
-    /// Sends a client's requests to the next node, unless this was the second attempt. Returns whether the operations
-    /// have ended.
+    /// Retries a client's requests at the next node, unless this was the second attempt. Returns whether the operations have finished.
     fn fails(&mut self, client: usize, why: String, work: &mut impl Work) -> bool {
         let nodes = self.nodes.len();
         let Client { node, links, busy } = &mut self.clients[client];
         let Some(first) = busy.front() else { return true };
         let was_retried = first.was_retried;
-        // An answer may still come on this connection.
+        // Drops the connection, because a late reply may still arrive on it.
         links[*node] = None;
         if self.slots.is_none() {
             *node = (*node + 1) % nodes;
@@ -286,7 +285,7 @@ impl Fleet {
     }
 }
 
-/// Connects to the first node that answers, and asks it whether it is a Redis Cluster.
+/// Connects to the first node that responds, and detects whether it is a Redis Cluster.
 fn greet(nodes: &[SocketAddr], tls: Option<&Tls>, speech: &Speech) -> Result<Option<Slots>, String> {
     let mut failure = "no node was named".to_string();
     for node in nodes {
@@ -300,8 +299,8 @@ fn greet(nodes: &[SocketAddr], tls: Option<&Tls>, speech: &Speech) -> Result<Opt
     Err(failure)
 }
 
-/// Returns which node has which keys, if the server is a Redis Cluster. Gramme deals out slots too, for the clients of
-/// clusters, but each of its nodes answers for every key.
+/// Returns the slot map if the server is a Redis Cluster. Gramme also assigns slots, for cluster clients, but each of its nodes serves
+/// every key.
 fn ask_slots(mut link: Link, speech: &Speech) -> Result<Option<Slots>, String> {
     let mut hello = Vec::new();
     if speech.hello(&mut hello)
@@ -322,7 +321,7 @@ fn ask_slots(mut link: Link, speech: &Speech) -> Result<Option<Slots>, String> {
     Ok(Slots::read(&input, &slots))
 }
 
-/// Sends a command, and returns what came back, with the reply in it.
+/// Sends a command. Returns the received bytes, and the reply that refers to them.
 fn ask(link: &mut Link, asked: &[u8]) -> Result<(Vec<u8>, Reply), String> {
     let until = Instant::now() + GREETING;
     link.output.extend_from_slice(asked);
@@ -338,7 +337,7 @@ pub(super) fn name_of(key: u64) -> String {
     format!("bench:{key:012}")
 }
 
-/// The values that are written: the number of the write, and bytes that do not compress.
+/// Generates values: the write's number, followed by incompressible bytes.
 struct Value {
     bytes: Vec<u8>,
 }
@@ -359,7 +358,7 @@ impl Value {
     }
 }
 
-/// Returns the number of the write that a value is from; of a value of somebody else, a number that no write has.
+/// Returns the number of the write that produced a value. For a foreign value, returns a number that no write has.
 pub(super) fn number_in(value: &[u8]) -> u64 {
     let digits = value.get(..NUMBER_LEN).and_then(|digits| std::str::from_utf8(digits).ok());
     digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(u64::MAX)

@@ -1,5 +1,5 @@
-//! Of the writes that expect the same tag of a key, at most one succeeds: at any one coordinator, and in the whole
-//! cluster until the first fault. A write that expects a tag which the key never had is never applied.
+//! Checks conditional writes. Of the writes that expect the same tag of a key, at most one succeeds: always at any one coordinator, and
+//! cluster-wide until the first fault. A write that expects a tag that the key never had is never applied.
 
 use crate::check::evidence::{Evidence, Violation};
 use crate::check::history::PutOp;

@@ -1,10 +1,9 @@
-//! Once the cluster has had time to converge, all homes of a key hold the same live dots and checksums, and have the
-//! same seen clocks. Only fallbacks have hints, and no hint is left once every home was reachable long enough to take
-//! it. Tombstones that all homes have seen are removed, and the holes that crashes left are closed in the same way at
-//! every home. All nodes have the same bucket settings.
+//! Checks convergence. Once the cluster has had time to converge, all homes of a key have the same live dots and checksums, and the same
+//! seen clocks. Only fallbacks have hints, and none is left once every home has been reachable long enough. Tombstones that all homes have
+//! seen are reclaimed, and the holes that crashes left are closed identically at every home. All nodes have the same bucket settings.
 //!
-//! The clocks of records may differ. A home that drops the second copy of a retried write does so without a new dot,
-//! so a home that never had that copy has nothing to pull.
+//! Record clocks may differ. A home drops the duplicate of a retried write without a new dot, so a home that never had the duplicate has
+//! nothing to pull.
 
 use crate::check::evidence::{Claims, Dump, Evidence, Violation, describe};
 use crate::check::history::{GetOp, intervals};
@@ -23,15 +22,14 @@ pub fn check(evidence: &Evidence) -> Vec<Violation> {
             found.push(format!("nodes disagree on the settings of bucket {bucket}: {settings:?}"));
         }
     }
-    // After a silent loss, the read itself may show a node that it has lost something. The node then refuses the read
-    // and refills its data.
+    // After a silent loss, the read itself may reveal the loss to a node, which then refuses the read and refills its data.
     let unread = evidence.unread.iter().filter(|_| !evidence.claims.silent_loss);
     found.extend(unread.map(|(key, why)| format!("with all faults healed {key:?} cannot be read: {why}")));
     found.extend(misread(evidence));
     found.into_iter().map(|text| Violation::new(RULE, text)).collect()
 }
 
-/// Describes the reads after convergence that show something else than the homes hold.
+/// Describes the reads after convergence whose results differ from what the homes store.
 fn misread(evidence: &Evidence) -> impl Iterator<Item = String> + '_ {
     let late = evidence.history.gets.iter().filter(|get| get.invoked >= evidence.history.converged_at);
     // With wrong clocks, nodes may replace an expired value by a tombstone at any time.
@@ -50,7 +48,7 @@ fn misread(evidence: &Evidence) -> impl Iterator<Item = String> + '_ {
     })
 }
 
-/// Describes where the disks break the claims of the run; empty once the cluster has converged.
+/// Describes where the disks violate the run's claims; empty once the cluster has converged.
 pub fn differences(layout: &Layout, dumps: &[Dump], claims: Claims) -> Vec<String> {
     let it = Comparison { layout, dumps, claims };
     let mut found = Vec::new();
@@ -188,8 +186,8 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns what homes must agree on for a key: dots and checksums. A record of nothing but tombstones counts as no
-/// record, because homes remove those.
+/// Returns what homes must agree on for a key: dots and checksums. A record with only tombstones counts as absent, because homes reclaim
+/// those.
 fn canon(record: &Record) -> Vec<(Dot, u64)> {
     let is_tombstone = |s: &Sibling| s.content == Content::Tombstone;
     if record.siblings().iter().all(is_tombstone) {

@@ -1,5 +1,5 @@
-//! At the end the counter has each acknowledged addition once, and none that was refused. That includes a named addition
-//! that was sent several times, unless clocks were so wrong that the counter forgot the name.
+//! Checks that the final counter includes each acknowledged addition once, and no refused one. This also holds for an addition that was
+//! resent with the same request id, unless clocks were so wrong that the counter forgot the id.
 
 use super::fields::range;
 use crate::check::evidence::{Evidence, Violation};

@@ -1,10 +1,8 @@
-//! A write replaces what its context covers, for ever and everywhere: a record that has seen the write never shows
-//! anything that the write replaced. The write replaces nothing else: a put answers with the given context plus exactly
-//! its own dot, and a read answers with the clock of the record that it shows.
+//! Checks that a write replaces exactly what its context covers, permanently and everywhere. A record that has seen the write never has
+//! anything that the write replaced. A put returns the given context plus exactly its own dot, and a read returns the clock of its record.
 //!
-//! If homes may strip clocks, the checker judges only states of homes, and reads that a home answered. New contexts
-//! then no longer name writes that all homes have seen, and a hint store that still shows such a write learns only
-//! from a home that it was replaced.
+//! If homes may strip clocks, the checker examines only the states of homes, and reads that a home served. New contexts then omit writes
+//! that all homes have seen, and a hint store that still has such a write learns only from a home that it was replaced.
 
 use crate::check::evidence::{Evidence, Violation, describe};
 use crate::check::history::PutOp;
