@@ -1,6 +1,5 @@
-//! Lists one page of a partition's keys, joined from the pages of R replicas. If replicas cut their pages off, the
-//! joined page ends at the smallest of their last keys, because beyond that key the answer of some replica is missing.
-//! The next page starts after that key.
+//! Lists one page of a partition's keys, merged from the pages of R replicas. If any of those were truncated, the merged page ends at the
+//! smallest of their last keys, because beyond it some replica's reply is missing. The next page starts after that key.
 
 use crate::coordinate::{OVERDUE, acks};
 use crate::env::Mono;
@@ -56,7 +55,7 @@ async fn list_page(
     joined.finish(node, page.partition, keys_max as usize, key_of).await
 }
 
-/// Asks the homes of a partition for a page of its rows, until `need` of them have answered.
+/// Requests a page of a partition's rows from its homes, until `need` of them have replied.
 pub(super) async fn gather_page(
     node: &Node,
     partition: PartitionId,
@@ -67,8 +66,7 @@ pub(super) async fn gather_page(
     if partition.0 as usize >= node.layout().partitions() {
         return Err(Failure::invalid(format!("there is no partition {partition}")));
     }
-    // This function holds `live` until it returns: a switch to another layout waits for requests that read by the old
-    // one.
+    // Hold `live` until the end: a switch to another layout waits for the requests that read from the old one.
     let live = node.live();
     let mut quorum = Quorum::new(need, 0);
     let mut gather = node.0.routes.open(partition, deadline);
@@ -114,20 +112,20 @@ fn best_homes(node: &Node, live: &Live, partition: PartitionId) -> VecDeque<Node
     homes.into()
 }
 
-/// The pages of several homes, which are joined into one page.
+/// The pages of several homes, to be merged into one.
 #[derive(Default)]
 pub(super) struct Joined {
     /// The time up to which expired values count as deleted.
     past_ms: u64,
-    /// The records in each answer, with the home that sent it and its frontier.
+    /// The records in each reply, with the home that sent it and its frontier.
     pages: Vec<(BTreeMap<Bytes, Record>, NodeId, Frontier)>,
-    /// The smallest last key of all pages that were cut off; `None` if no page was.
+    /// The smallest last key of all truncated pages; `None` if none was truncated.
     horizon: Option<Bytes>,
     /// For a backup: one hash from each home, of the writes that it had seen.
     seen: Vec<u64>,
     /// Whether the partition's only home said that it cannot read all its rows.
     damaged: bool,
-    /// The number of homes whose answers do not count, because their copies are incomplete.
+    /// The number of homes whose replies do not count, because their replicas are incomplete.
     incomplete: u32,
 }
 
@@ -171,14 +169,13 @@ impl Joined {
         Ok(())
     }
 
-    /// Returns the hash of the writes that the homes had seen, if all homes that answered sent the same one.
+    /// Returns the hash of the writes that the homes had seen, if all replies agree on it.
     pub(super) fn seen(&self) -> Option<u64> {
         let first = *self.seen.first()?;
         self.seen.iter().all(|&seen| seen == first).then_some(first)
     }
 
-    /// Joins the records that the pages have of one key. The key must not be after the last key of a page that was cut
-    /// off.
+    /// Merges the pages' records of one key. The key must not be past the end of a truncated page.
     fn of(&self, key: &Bytes) -> Record {
         let nothing = Record::new();
         let replies: Vec<Reply<'_>> = self
@@ -189,8 +186,8 @@ impl Joined {
         fill(&replies, self.past_ms).record
     }
 
-    /// Returns at most `keys_max` keys with their records, and the key after which the next page starts. Fetches the elements of
-    /// large collections, however long that takes: each home has put little more than one into its page.
+    /// Returns at most `keys_max` keys with their records, and the key after which the next page starts. Fetches the elements of large
+    /// collections without a deadline, since each home puts little more than one such collection into a page.
     pub(super) async fn finish(
         mut self,
         node: &Node,

@@ -1,4 +1,4 @@
-//! Finds the homes of a key, and what each of them holds, for operators and tests.
+//! Finds a key's homes and each one's record, for operators and tests.
 
 use crate::env::Mono;
 use crate::peers::{Answer, Step};
@@ -9,7 +9,7 @@ use gramme_core::reclaim::reclaimable;
 use gramme_core::{Key, NodeId, Record};
 use gramme_wire::{PeerReply, PeerRequest};
 
-/// Asks every home of a key what it holds, and waits for the answers until the deadline.
+/// Requests a key's record from every home, and waits for the replies until the deadline.
 pub(crate) async fn locate(node: &Node, key: Key, deadline: Mono) -> Located {
     let partition = node.partition_of(&key);
     let homes = node.live().homes(partition);

@@ -14,7 +14,7 @@ use gramme_core::{Frontier, Key, NodeId, PartitionId, Record};
 use gramme_wire::{Done, Failure, Put, Reason};
 use std::pin::Pin;
 
-/// A write that the primary has appended, and sent to the other homes. The next primary waits until it has ended.
+/// A write that the primary has appended and sent to the other homes. The next primary waits until it has finished.
 pub(crate) struct Begun<'n> {
     way: Way<'n>,
     _unconfirmed: Unconfirmed,
@@ -35,8 +35,8 @@ impl Begun<'_> {
     }
 }
 
-/// Appends a write here, and sends it to the other homes. If this fails, nothing was written. The key of a client's SET must be
-/// unlocked.
+/// Appends a write locally and sends it to the other homes. If this fails, nothing was written. For a client's SET, the key must not be
+/// locked.
 pub(crate) async fn begin_as_primary<'n>(
     node: &'n Node,
     partition: PartitionId,
@@ -74,7 +74,7 @@ pub(crate) async fn bury_as_primary<'n>(
         .map(|writing| Begun { way: Way::General(Box::pin(put::spawn(node, writing, began))), _unconfirmed }))
 }
 
-/// Refuses a write if fewer than W nodes are in reach.
+/// Refuses a write if fewer than W nodes are reachable.
 pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Result<(), Reason> {
     let need = w.resolve(node.0.live.borrow().reads().n()).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
     let is_up = |home: &&NodeId| node.health(**home) != Health::Down;
@@ -82,14 +82,14 @@ pub(crate) fn can_reach_w(node: &Node, partition: PartitionId, w: Level) -> Resu
     if homes >= need { Ok(()) } else { within_reach(node, partition, need, 0) }
 }
 
-/// Counts the homes of a partition that are in reach and answer pings.
+/// Counts the homes of a partition that are reachable and respond to pings.
 pub(crate) fn answering_homes(node: &Node, partition: PartitionId) -> usize {
     let answers = |home: &&NodeId| node.reaches(**home) && !node.is_silent(**home);
     node.live().reads().homes(partition).iter().filter(answers).count()
 }
 
-/// Reads a key from this node and others, `need` in all, and merges what they have into this node's copy. Also returns the batch that
-/// has the merged record.
+/// Reads a key from `need` nodes, including this one, and merges the result into the local replica. Also returns the batch that has the
+/// merged record.
 pub(crate) async fn read_into_own_copy(
     node: &Node,
     partition: PartitionId,
@@ -97,12 +97,12 @@ pub(crate) async fn read_into_own_copy(
     need: usize,
     deadline: Mono,
 ) -> Result<(Record, BatchId), Failure> {
-    // The ring does not move on while a read holds its layouts.
+    // A ring change cannot advance while a read holds its layouts.
     let _live = node.live();
     let homes = answering_homes(node, partition);
     let read = |pr: usize| Get { r: Some(Level::Count(need as u8)), pr: pr as u8, ..Get::new(key.clone()) };
     let mut got = get_with(node, partition, read(need.min(homes)), Some(node.id()), deadline).await;
-    // A home whose copy is incomplete answers, but does not count.
+    // An incomplete home replies, but does not count.
     if got.as_ref().is_err_and(|failure| matches!(failure.reason, Reason::Unproven(_))) {
         got = get_with(node, partition, read(0), Some(node.id()), deadline).await;
     }
@@ -112,7 +112,7 @@ pub(crate) async fn read_into_own_copy(
     };
     let no_frontier = Frontier::none();
     let merging = home.merge(key, StoredRecord::new(&record), &no_frontier, &[], || Ok(()));
-    // If this node cannot store the record, it can still show it: another node has it on disk.
+    // Even if this node cannot store the record, it can return it, because another node has it on disk.
     let batch = within(node, deadline, merging).await.and_then(Result::ok).map_or(0, |merged| merged.batch);
     Ok((record, batch))
 }

@@ -1,9 +1,9 @@
-//! Coordinates one put. The coordinator gives the write a dot, syncs the record here and sends it to the other homes at
-//! the same time. It answers when W distinct nodes have the record on disk, this one among them. After the answer, it
-//! continues until a fallback holds the record for every home that did not take it (the paper, 4.5 and 4.6).
+//! Coordinates a put on the general path. The coordinator assigns the write's dot, then syncs the record locally while it sends it to the
+//! other homes. It replies once W distinct nodes, including itself, have the record on disk. It then continues until a fallback has the
+//! record for every home that did not accept it (sections 4.5 and 4.6 of the paper).
 //!
-//! The coordinator is a home of the key. If no home can be reached, it is a fallback, which names the write under its
-//! hint store's incarnation and keeps the record for all homes (`docs/protocol.md#hints`).
+//! The coordinator is normally a home of the key. If no home is reachable it is a fallback, which takes the dot from its hint store's
+//! incarnation and keeps the record for all homes (`docs/protocol.md#hints`).
 //!
 //! Invariant: once the record is appended, the coordinator does not abandon the put, and a failure is `maybe_applied`.
 
@@ -31,7 +31,7 @@ use std::rc::Rc;
 use tokio::sync::oneshot;
 use writing::Writing;
 
-/// Coordinates a put that reached this node at `came`. Returns the answer, and the work that remains after the answer.
+/// Coordinates a put on this node. Returns the result, and the work that remains after the reply.
 pub(crate) async fn put_here(
     node: &Node,
     partition: PartitionId,
@@ -62,13 +62,13 @@ impl Origin {
         if let Origin::Round(decided) = self { Some(decided) } else { None }
     }
 
-    /// See [`in_time`]. The change of a round has its stamp already, so it hides nothing however late it comes.
+    /// See [`in_time`]. A round's change already has its stamp, so it cannot hide a newer write however late it is.
     pub(super) fn in_time(self, node: &Node, deadline: Mono) -> Result<(), Reason> {
         if let Origin::Client(came) = self { in_time(node, came, deadline) } else { Ok(()) }
     }
 }
 
-/// The work that remains of a put after the client has its answer.
+/// The work that remains of a put after the client has its reply.
 pub(crate) struct Rest(Option<Writing>);
 
 impl Rest {
@@ -77,7 +77,7 @@ impl Rest {
         Rest(None)
     }
 
-    /// Collects late answers, and asks fallbacks to keep hints for the homes that have not answered by the deadline.
+    /// Collects late replies, and sends hints to fallbacks for the homes that have not replied by the deadline.
     pub(crate) async fn finish(self) {
         if let Some(mut writing) = self.0 {
             writing.collect_late().await;
@@ -85,13 +85,13 @@ impl Rest {
     }
 }
 
-/// Goes on with a put that took the plain way until now. The put ends even if the client goes.
+/// Continues a put that has left the fast path. The put finishes even if the client disconnects.
 pub(super) async fn go_on(node: &Node, left: Left) -> Result<Done, Failure> {
     let began = left.open.began;
     spawn(node, Writing::go_on(node, left), began).await
 }
 
-/// Finishes a put on a task of its own, and returns its future result.
+/// Finishes a put in its own task, and returns a future of the result.
 pub(super) fn spawn(
     node: &Node,
     mut writing: Writing,
@@ -108,7 +108,7 @@ pub(super) fn spawn(
     async { answered.await.unwrap_or_else(|_| Err(Failure::maybe_applied(Reason::Unavailable))) }
 }
 
-/// Collects the late answers to a put that took the plain way until now.
+/// Collects the late replies to a put that has left the fast path.
 pub(super) async fn finish(node: &Node, left: Left) {
     Writing::go_on(node, left).collect_late().await;
 }
@@ -137,7 +137,7 @@ pub(super) async fn begin(
     };
     put.key = put.key.detached();
     let minting = async {
-        // A write that depends on what the key holds must not fall between the read and the commit of a round.
+        // A write that depends on the key's state must not come between a round's read and its commit.
         let needs_lock = is_from_client && put.needs_first_home() && settings.mode == Mode::Lww;
         let _lock = if needs_lock {
             Some(node.lock_locally(partition, &put.key, node.next_stamp()).await)
@@ -161,7 +161,7 @@ struct OwnCopy {
     replica: Rc<Replica>,
     /// The homes that a fallback stands in for; empty if this node is a home.
     hint_for: Vec<NodeId>,
-    /// Keeps the hint store from being destroyed while the put is under way.
+    /// Keeps the hint store from being destroyed while the put is in progress.
     _kept: Option<Keeping>,
 }
 
@@ -214,7 +214,7 @@ pub(crate) async fn unite(node: &Node, key: &Key, deadline: Mono) -> Result<bool
     .await
 }
 
-/// Begins a write of this home like a client's put, with the W of the key's bucket. `None` if `mint` writes nothing.
+/// Starts an internal write of this home, like a client's put, with the W of the key's bucket. `None` if `mint` writes nothing.
 async fn begin_own(
     node: &Node,
     key: &Key,
@@ -241,8 +241,8 @@ async fn finish_own(writing: Option<Writing>) -> Result<bool, Failure> {
     result.map(|_| true)
 }
 
-/// Refuses a write after its deadline, or if it may have waited while this node was frozen. If the write were made now,
-/// it could replace what its client has meanwhile written at another node.
+/// Refuses a write that is past its deadline, or may have waited while this node was frozen. Applying it now could overwrite what its
+/// client has since written through another node.
 pub(super) fn in_time(node: &Node, came: Came, deadline: Mono) -> Result<(), Reason> {
     if node.may_have_waited(came) {
         Err(Reason::Frozen)
@@ -253,7 +253,7 @@ pub(super) fn in_time(node: &Node, came: Came, deadline: Mono) -> Result<(), Rea
     }
 }
 
-/// Refuses a put that is invalid whatever the key's record is. Returns how many nodes must take it.
+/// Refuses a put that is invalid regardless of the key's record. Returns how many nodes must acknowledge it.
 pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result<usize, Reason> {
     let n = node.layout().n();
     let need = put.w.unwrap_or(settings.w).resolve(n).map_err(|e| Reason::Invalid(format!("w: {e}")))?;
@@ -284,9 +284,8 @@ pub(super) fn check(node: &Node, put: &Put, settings: &BucketSettings) -> Result
     Ok(need)
 }
 
-/// Refuses a write if too few nodes are within reach. Otherwise this node alone would store the write, while its client
-/// retries it at another node. When the network is whole again, this second copy would show up as a sibling of whatever
-/// has replaced the write.
+/// Refuses a write if too few nodes are reachable. Otherwise this node alone would store it while the client retries at another node. After
+/// the network partition heals, this second copy would appear as a sibling of whatever has replaced the write.
 pub(super) fn within_reach(
     node: &Node,
     partition: PartitionId,
@@ -301,9 +300,9 @@ pub(super) fn within_reach(
     if there < need || fewest < homes { Err(Reason::Unavailable) } else { Ok(()) }
 }
 
-/// Returns the context of a put whose coordinator should have all that the client has read. That is so for a change of a collection
-/// or of a time to live. In an `lww` bucket it is so for every put at a home: the key may be a counter or a collection, of which a
-/// write replaces only the additions and elements that its coordinator has.
+/// Returns the put's context if its coordinator needs everything that the client has read. That is the case for changes of a collection or
+/// of a TTL. In an `lww` bucket it is the case for every put at a home, because the key may be a counter or a collection, where a write
+/// replaces only the additions and elements that its coordinator has.
 pub(super) fn builds_on(put: &Put, mode: Mode, is_home: bool) -> Option<&Context> {
     let needs_all = match put.op {
         Op::Set(_) | Op::AddRegisters(_) | Op::Delete { collection: None } => false,
@@ -313,10 +312,12 @@ pub(super) fn builds_on(put: &Put, mode: Mode, is_home: bool) -> Option<&Context
     put.context.as_ref().filter(|_| needs_all || is_home && mode == Mode::Lww)
 }
 
-/// Reads the key before three kinds of writes. For a delete without a context, returns the context of what was read,
-/// which the delete then replaces. For a retry, looks for the earlier attempt at the other replicas, so that the retry
-/// adopts its dot. For a write that [builds on](builds_on) what its client has read, fetches what this node lacks of that; if
-/// the write removes elements and has no context, what a read at R finds.
+/// Reads the key before three kinds of writes:
+///
+/// - A delete without a context: returns the context of what was read, which the delete then replaces.
+/// - A retry: looks for the earlier attempt at the other replicas, so that the retry adopts its dot.
+/// - A write that [builds on](builds_on) what its client has read: fetches the part of that which this node lacks. If it removes elements
+///   and has no context, fetches what a read at R finds.
 async fn prepare(
     node: &Node,
     own: &OwnCopy,
@@ -334,12 +335,12 @@ async fn prepare(
     if !blind_delete && !put.retry && !is_behind {
         return Ok(None);
     }
-    // A retry must not spend all its time on looking for its earlier attempt.
+    // A retry must not spend all its time looking for its earlier attempt.
     let left = deadline.since(node.0.env.now());
     let look_until = if blind_delete { deadline } else { node.0.env.now() + left / 2 };
     let read = match blind_delete || put.retry {
         true => Get::new(put.key.clone()),
-        // Any home will do that has what the client has seen.
+        // Any home that has what the client has seen will do.
         false => Get { r: Some(Level::One), min: builds_on.cloned(), ..Get::new(put.key.clone()) },
     };
     match get(node, own.replica.partition(), read, look_until).await {
@@ -347,9 +348,8 @@ async fn prepare(
             explain.line(|| format!("read first: {} sibling(s)", got.record.siblings().len()));
             // A write of a collection removes only the elements that its coordinator has.
             let is_collection = collection::has_seen(&got.record);
-            // If the record may have an earlier attempt at this write, merges the record here, so that the write adopts
-            // that attempt. If a delete got a new dot instead, it would also cover what was written after the earlier
-            // attempt.
+            // If the record may contain an earlier attempt at this write, merge it locally, so that the write adopts that attempt. A delete
+            // with a new dot would also cover what was written after the earlier attempt.
             let is_known = put.made_in(&got.record).is_some();
             if (put.retry || is_behind || is_collection) && !got.record.is_empty() || is_known {
                 own.merge(node, put, &got.record, deadline).await?;
@@ -363,8 +363,8 @@ async fn prepare(
     }
 }
 
-/// Checks the condition of a put, if it has one, and returns the context of what was read. The record that was read is
-/// merged here, so that a retry finds its first attempt, and an addition all earlier ones.
+/// Checks the put's condition, if it has one, and returns the context of what was read. The record is merged locally, so that a retry finds
+/// its first attempt, and an addition finds all earlier ones.
 async fn as_expected(
     node: &Node,
     own: &OwnCopy,

@@ -1,8 +1,8 @@
-//! Counts the answers to one write by each live layout. The write is done when enough nodes have it by every live
-//! layout (`docs/protocol.md#ring-changes`). While the ring does not change there is one count.
+//! Counts a write's acknowledgements separately for each live layout. The write succeeds once it has a quorum in every one
+//! (`docs/protocol.md#ring-changes`). Outside a ring change there is just one count.
 //!
-//! A home counts by each layout of which it is a home. A fallback counts by all layouts. A home of layout A counts by
-//! layout B only if it was asked to stand in for a home of B: otherwise, readers that use B would not ask it.
+//! A home counts in each layout in which it is a home. A fallback counts in all layouts. A home of layout A counts in layout B only if it
+//! was asked to stand in for a home of B, because otherwise readers that use B would not query it.
 //!
 //! Invariant: distinct nodes are counted, never messages ([`Quorum`]).
 
@@ -12,13 +12,13 @@ use gramme_wire::Acks;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The answers to one write, counted by each live layout.
+/// A write's acknowledgements, counted per live layout.
 pub(super) struct Quorums {
     partition: PartitionId,
-    /// How many nodes must have the write, by each layout.
+    /// How many nodes must have the write, in each layout.
     need: Need,
     counts: Vec<Count>,
-    /// The events so far, which are counted again when the live layouts change.
+    /// The events so far, which are replayed when the live layouts change.
     past: Vec<Happened>,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Quorums {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Need {
     pub(super) nodes: usize,
-    /// The number of homes among them, by each layout.
+    /// How many of them must be homes, in each layout.
     pub(super) homes: usize,
 }
 
@@ -38,9 +38,9 @@ struct Count {
 #[derive(Clone, Copy)]
 enum Happened {
     Asked(NodeId),
-    /// A node was asked that was a fallback by all layouts live at that time.
+    /// A node was asked that was a fallback in all layouts live at that time.
     AskedFallback(NodeId),
-    /// The first node takes the place of the second, which is a home.
+    /// The first node stands in for the second, which is a home.
     Sits(NodeId, NodeId),
     Acked(NodeId),
     Failed(NodeId),
@@ -54,7 +54,7 @@ impl Quorums {
         quorums
     }
 
-    /// Switches to these live layouts, and counts all past events again by them.
+    /// Switches to these live layouts, and replays all past events against them.
     pub(super) fn follow(&mut self, live: &Rc<Live>) {
         let count = |layout: &Arc<Layout>| Count {
             layout: layout.clone(),
@@ -72,13 +72,13 @@ impl Quorums {
         self.note(if is_home { Happened::Asked(node) } else { Happened::AskedFallback(node) });
     }
 
-    /// Notes that a node which was already asked also takes the place of `home`. It then also counts by the layouts in
-    /// which `home` is a home and the node is not.
+    /// Records that a node which was already asked also stands in for `home`. It then also counts in the layouts in which `home` is a home
+    /// and the node is not.
     pub(super) fn sits(&mut self, node: NodeId, home: NodeId) {
         self.note(Happened::Sits(node, home));
     }
 
-    /// Whether the node is already counted by every layout in which `home` is a home.
+    /// Whether the node already counts in every layout in which `home` is a home.
     pub(super) fn is_seated(&self, node: NodeId, home: NodeId) -> bool {
         let names = |count: &&Count| count.layout.is_home(self.partition, home);
         self.counts
@@ -140,8 +140,7 @@ impl Quorums {
         }
     }
 
-    /// Returns `Reached` if enough nodes have the write by every layout, and `Impossible` if by some layout too few
-    /// nodes can still take it.
+    /// Returns `Reached` if there is a quorum in every layout, and `Impossible` if some layout can no longer reach one.
     pub(super) fn verdict(&self) -> Verdict {
         let verdicts = || self.counts.iter().map(|count| count.quorum.verdict());
         if verdicts().any(|verdict| verdict == Verdict::Impossible) {
@@ -158,7 +157,7 @@ impl Quorums {
         self.counts.iter().any(|count| count.quorum.has_acked(node))
     }
 
-    /// Whether a node was asked and has neither answered nor failed.
+    /// Whether a node was asked and has neither replied nor failed.
     pub(super) fn is_pending(&self, node: NodeId) -> bool {
         self.counts.iter().any(|count| count.quorum.is_pending(node))
     }
@@ -168,7 +167,7 @@ impl Quorums {
         self.need.nodes
     }
 
-    /// How many nodes have the write, by the layout that counts the fewest.
+    /// How many nodes have the write, in the layout with the lowest count.
     pub(super) fn acks(&self) -> Acks {
         let least = self.counts.iter().min_by_key(|count| (count.quorum.acks(), count.quorum.homes()));
         least.map_or(Acks::default(), |count| super::acks(&count.quorum))

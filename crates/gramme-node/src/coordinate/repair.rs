@@ -1,8 +1,7 @@
-//! Read repair: the coordinator sends what a read found to the homes whose answers had less (the paper, 5).
+//! Read repair: the coordinator sends what a read found to the homes that were stale (section 5 of the paper).
 //!
-//! A shard sends one repair per key at a time, so that a hundred readers of a stale key cause only one. It also limits
-//! its repairs as a whole, so that many of them cannot crowd out the requests of clients. If it leaves a repair out,
-//! the next read or anti-entropy repairs the home.
+//! A shard runs one repair per key at a time, so a hundred readers of a stale key cause only one. It also limits its repairs overall, so
+//! that they cannot crowd out client requests. If it skips a repair, the next read or anti-entropy repairs the home.
 
 use crate::peers::Step;
 use crate::probe::Probe;
@@ -15,10 +14,10 @@ use gramme_wire::PeerRequest;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Sends `merged` to the homes in `stale`, unless the key is being repaired already. Each home gets the record with the
-/// frontier from its own answer, so that it does not drop the record as late. That is safe, since the read has left out
-/// every value that an answering home has reclaimed. If the read has ended without the elements of a large collection, the repair
-/// fetches them first from the nodes whose `answers` had them.
+/// Sends `merged` to the homes in `stale`, unless the key is already being repaired. Each home gets the record with the frontier from its
+/// own reply, so that it does not drop the record as late. That is safe, since the read has omitted every value that a replying home has
+/// reclaimed. If the read finished without the elements of a large collection, the repair first fetches them from the nodes whose `replies`
+/// had them.
 pub(crate) fn repair(
     node: &Node,
     partition: PartitionId,
@@ -67,5 +66,5 @@ async fn send(
     while let Step::Answer(..) = gather.next(deadline).await {}
 }
 
-/// About what a record takes beside its contents.
+/// A record's approximate overhead beyond its contents.
 const RECORD_BYTES: usize = 256;

@@ -1,4 +1,4 @@
-//! Restores one record of a backup: the homes merge it into the record that they have of the key.
+//! Restores one record of a backup, by merging it into the homes' records of the key.
 //!
 //! The record is sent without a frontier. So if the homes know that a value was overwritten or deleted after the
 //! backup, the value does not come back, however old the backup is (`docs/protocol.md#late-copies`). The record keeps
@@ -17,8 +17,8 @@ use gramme_core::limits::FETCH_PAGE_BYTES_MAX;
 use gramme_core::{Frontier, Outcome, Verdict};
 use gramme_wire::{Acks, Failure};
 
-/// Sends a record to all homes, and asks a fallback for each home that does not take it, as in a put. Returns once W
-/// nodes have the record, by the W of the key's bucket.
+/// Sends a record to all homes, with a fallback for each home that does not accept it, as in a put. Returns once the bucket's W nodes have
+/// the record.
 pub(crate) async fn restore(node: &Node, restore: Restore, deadline: Mono) -> Result<Acks, Failure> {
     let settings = node.settings(restore.key.bucket());
     let live = node.live();

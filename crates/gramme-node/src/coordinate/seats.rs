@@ -1,12 +1,11 @@
-//! Notes which nodes have one put. Each home has a *seat*, taken by the home itself or by a fallback in its place, so
-//! that the number of copies does not drop while homes are down (the paper, 4.6). This code only computes with node ids
-//! and times.
+//! Tracks which nodes have a put. Each home has a *seat*, filled by the home itself or by a fallback, so that the number of copies does not
+//! drop while homes are down (section 4.6 of the paper). This is pure logic over node ids and times.
 //!
-//! A seat is vacant when every node that was asked for it has failed, or has not answered in the time that it was
-//! given. Then the next fallback is asked. A late answer still counts.
+//! A seat is vacant when every node that was asked to fill it has failed or timed out. The next fallback is then asked. A late reply still
+//! counts.
 //!
-//! If a home answered "overloaded", and enough nodes have the put without it, no fallback is asked to take its seat.
-//! Handing over a hint would only add to the home's load, and the home gets the put from the other homes anyway.
+//! If a home replied "overloaded" and the put has a quorum without it, no fallback takes its seat. Handing off a hint would only add to the
+//! home's load, and it gets the put from the other homes anyway.
 
 use crate::env::Mono;
 use gramme_core::NodeId;
@@ -25,12 +24,11 @@ struct Holder {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The node was asked. If it has not answered by this time, another one is asked for its seat.
+    /// The node was asked. If it has not replied by this time, another is asked to fill its seat.
     Asked(Mono),
-    /// The home refuses because it has too much work. Until this time, no fallback is asked as long as the other nodes
-    /// may be enough.
+    /// The home has refused because it is overloaded. Until this time, no fallback is asked as long as the other nodes may suffice.
     Overloaded(Mono),
-    /// The node cannot take the put, or does not answer.
+    /// The node cannot accept the put, or does not reply.
     Failed,
     Has,
 }
@@ -40,19 +38,19 @@ enum State {
 pub(crate) enum Need {
     /// Enough nodes have it.
     Met,
-    /// Too few nodes have it, but with the others that were asked they may be enough.
+    /// Too few nodes have it, but the outstanding replies may suffice.
     Open,
-    /// Too few nodes have it, and they will not be enough unless more are asked.
+    /// Too few nodes have it, and more must be asked.
     Unmet,
 }
 
 impl Seats {
-    /// Notes that a home was asked, and has until `until` to answer.
+    /// Records that a home was asked, and must reply by `until`.
     pub(crate) fn ask_home(&mut self, home: NodeId, until: Mono) {
         self.0.push(Holder { home, node: home, state: State::Asked(until) });
     }
 
-    /// Notes that a fallback was asked to take a home's seat, and has until `until` to answer.
+    /// Records that a fallback was asked to take a home's seat, and must reply by `until`.
     pub(crate) fn ask_fallback(&mut self, home: NodeId, fallback: NodeId, until: Mono) {
         if self.homes().any(|it| it == home) {
             self.0.push(Holder { home, node: fallback, state: State::Asked(until) });
@@ -74,7 +72,7 @@ impl Seats {
         self.change(node, |before| if before == State::Has { before } else { State::Failed });
     }
 
-    /// Notes that the home `node` refuses because it has too much work.
+    /// Records that the home `node` has refused because it is overloaded.
     pub(crate) fn overloaded(&mut self, node: NodeId) {
         self.change(node, |before| match before {
             State::Asked(until) => State::Overloaded(until),
@@ -82,8 +80,7 @@ impl Seats {
         });
     }
 
-    /// Called after the client has its answer. Gives the homes until `until` to answer, except homes for which a
-    /// fallback was asked already.
+    /// Called once the client has its reply. Extends the homes' timeouts to `until`, except where a fallback has already been asked.
     pub(crate) fn wait_for_homes(&mut self, until: Mono) {
         for at in 0..self.0.len() {
             let home = self.0[at].home;
@@ -118,7 +115,7 @@ impl Seats {
         self.homes().filter(|&home| self.seat(home).all(|state| state.is_vacant(now, need))).collect()
     }
 
-    /// Returns the next time at which a seat may become vacant if no answer arrives before.
+    /// Returns the next time at which a seat may become vacant, unless a reply arrives first.
     pub(crate) fn next_at(&self, now: Mono) -> Option<Mono> {
         let open = self.0.iter().filter(|holder| !self.seat(holder.home).any(|state| state == State::Has));
         let times = open.filter_map(|holder| match holder.state {

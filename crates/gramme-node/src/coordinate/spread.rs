@@ -1,11 +1,11 @@
-//! Sends one record to all homes of its partition at once. For each home that does not take the record, asks the next
-//! fallback to keep it (the paper, 4.6). Puts and restores use it.
+//! Sends one record to all homes of its partition in parallel. For each home that does not accept it, asks the next fallback to keep it as
+//! a hint (section 4.6 of the paper). Puts and restores use this.
 //!
-//! While the ring changes, sends the record to the homes by every live layout, and counts the answers by each layout
-//! ([`Quorums`]). A replica that has adopted a later layout refuses the record. This node then learns of that layout,
-//! and after a short pause asks the replica again, and the new homes too.
+//! During a ring change, the record goes to the homes of every live layout, and the replies are counted per layout ([`Quorums`]). A replica
+//! that has adopted a later layout refuses the record. This node then learns that layout, and after a short pause resends the record to the
+//! replica, and sends it to the new homes.
 //!
-//! The callers decide how long to wait for nodes to take the record, and what to tell the client if too few do.
+//! The callers decide how long to wait, and what to report to the client if too few nodes accept the record.
 
 use crate::coordinate::explain::Explain;
 use crate::coordinate::quorums::Quorums;
@@ -24,7 +24,7 @@ use gramme_wire::{PeerReply, PeerRequest, Reason};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// One record on its way to the homes of its partition.
+/// The replication of one record to the homes of its partition.
 pub(super) struct Spread {
     pub(super) node: Node,
     partition: PartitionId,
@@ -32,7 +32,7 @@ pub(super) struct Spread {
     sent: Sent,
     /// About how many bytes of elements a fallback would have to fetch and store.
     pub(super) element_bytes: usize,
-    /// The layouts by which the answers are counted.
+    /// The layouts in which replies are counted.
     live: Rc<Live>,
     /// The frontier that this node vouches for. It is sent with the record.
     stamp: Frontier,
@@ -43,19 +43,18 @@ pub(super) struct Spread {
     pub(super) seats: Seats,
     pub(super) gather: Gather,
     pub(super) own_failed: bool,
-    /// What the client is told if too few nodes take the record.
+    /// The reason reported to the client if too few nodes accept the record.
     pub(super) shortfall: Reason,
-    /// Whether the client has its answer.
+    /// Whether the client has its reply.
     pub(super) answered: bool,
-    /// Whether a home may acknowledge the record as soon as it has the record in memory (the paper, 6.1). Each replica
-    /// still writes it to disk with its next batch. The paper asks only one of the N replicas for a durable write.
+    /// Whether a home may acknowledge the record as soon as it is in memory (section 6.1 of the paper). Each replica still writes it to
+    /// disk with its next batch, whereas the paper asks only one of the N replicas for a durable write.
     pub(super) buffered: bool,
     pub(super) explain: Explain,
 }
 
 impl Spread {
-    /// Creates the state without asking any node. The caller must supply this node's own answer, with
-    /// [`Gather::ask_here`].
+    /// Creates the state without sending anything. The caller must supply this node's own reply, with [`Gather::ask_here`].
     pub(super) fn new(
         node: &Node,
         (partition, key, sent): (PartitionId, Key, Sent),
@@ -86,8 +85,8 @@ impl Spread {
         }
     }
 
-    /// Asks all other homes at once. If this node has made the write as a fallback, it takes the place of the home that
-    /// is least likely to answer. `stamp` is the frontier that this node vouches for.
+    /// Sends the record to all other homes. If this node coordinates the write as a fallback, it stands in for the home that is least
+    /// likely to reply. `stamp` is the frontier that this node vouches for.
     pub(super) fn ask_homes(&mut self, minted_here: bool, stamp: &Frontier) {
         self.stamp = stamp.clone();
         let homes = self.live.homes(self.partition);
@@ -111,7 +110,7 @@ impl Spread {
         }
     }
 
-    /// Takes up a record that was sent to these homes at `began`.
+    /// Takes over a record that the fast path sent to these homes at `began`.
     pub(super) fn go_on(&mut self, asked: impl Iterator<Item = Asked>, began: Mono, stamp: Frontier) {
         self.stamp = stamp;
         let me = self.node.id();
@@ -136,8 +135,7 @@ impl Spread {
         self.gather.ask(home, self.merge(None, self.stamp.clone()));
     }
 
-    /// Asks the nodes again that refused because of another layout. Also asks the homes that are new by the layouts
-    /// that are live now.
+    /// Resends the record to the nodes that refused it because of their layouts, and sends it to any new homes in the current live layouts.
     fn ask_again(&mut self) {
         let live = self.node.live();
         if !live.is_same(&self.live) {
@@ -154,7 +152,7 @@ impl Spread {
                 self.gather.ask(home, self.merge(None, self.stamp.clone()));
             } else {
                 self.quorum.fail(home);
-                // The node is no longer a home, so no fallback must take its place.
+                // The node is no longer a home, so no fallback needs to take its place.
                 self.seats.has(home);
             }
         }
@@ -170,8 +168,7 @@ impl Spread {
         PeerRequest::Merge { key, record, hint_for, stamp, buffered, fence, after, changes }
     }
 
-    /// Returns how long a node may stay silent before a fallback takes its place, as a point in time. If the node is
-    /// down, that is now.
+    /// Returns the time at which a fallback takes this node's place if it has not replied. If the node is down, that is now.
     fn patience_with(&self, id: NodeId) -> Mono {
         let now = self.node.0.env.now();
         match self.node.health(id) {
@@ -180,20 +177,19 @@ impl Spread {
         }
     }
 
-    /// Waits for the next answer or timeout, until `end` at most, and handles it. Returns `false` at `end`, or if no
-    /// answer can arrive any more.
+    /// Waits for the next reply or timeout, until `end` at most, and handles it. Returns `false` at `end`, or if no more replies can
+    /// arrive.
     pub(super) async fn step(&mut self, end: Mono) -> bool {
         let now = self.node.0.env.now();
         if !self.stale.is_empty() && now >= self.again_at {
             self.ask_again();
-            // The caller must count again before it waits: by the new layouts, enough nodes may have the record
-            // already.
+            // The caller must recount before it waits: in the new layouts, enough nodes may already have the record.
             return true;
         }
         let mut until = self.seats.next_at(now).map_or(end, |at| at.min(end));
         if !self.stale.is_empty() {
             until = until.min(self.again_at);
-            // If no answer is expected, waits only for the end of the pause.
+            // If no reply is outstanding, just wait out the pause.
             if !self.gather.is_waiting() {
                 self.node.0.env.sleep_until(until).await;
                 return self.node.0.env.now() < end;
@@ -251,17 +247,15 @@ impl Spread {
         }
     }
 
-    /// Whether a home refuses because of its layouts: it has adopted a later one, or is not a home by the layouts that
-    /// it uses.
+    /// Whether a home has refused because of its layouts: it has adopted a later one, or is not a home in those that it uses.
     fn is_stale(&self, from: NodeId, answer: &Answer) -> bool {
         let Answer::Said(PeerReply::Refused { failure }) = answer else { return false };
         let is_other = matches!(failure.reason, Reason::StaleLayout | Reason::Unsuitable);
         is_other && !self.answered && self.live.is_home(self.partition, from)
     }
 
-    /// Called when a node has not answered in its time. Finds out which of the asked nodes answer nothing at all. If
-    /// the other nodes are too few for the quorum, stops waiting for the silent ones. Otherwise keeps waiting, since a
-    /// silent node may soon answer again.
+    /// Called when a node has not replied in time. Finds out which of the asked nodes are silent. If the others are too few for the quorum,
+    /// stops waiting for the silent ones. Otherwise keeps waiting, since a silent node may soon recover.
     fn notice_silence(&mut self) {
         let now = self.node.0.env.now();
         self.node.listen();
@@ -276,8 +270,8 @@ impl Spread {
         }
     }
 
-    /// Whether the record is too large for a hint that is not needed: the homes that answer are enough for the quorum, and are two at
-    /// least. A home that returns then fetches what it has missed from these.
+    /// Whether to skip hints because the record is large and they are not needed: the responsive homes suffice for the quorum, and there
+    /// are at least two. A home that returns then fetches what it has missed from them.
     fn does_without_hints(&self) -> bool {
         let answers = |id: NodeId| !self.node.is_silent(id) && self.node.health(id) != Health::Down;
         let is_there =
@@ -296,8 +290,8 @@ impl Spread {
         };
         let me = self.node.id();
         for home in self.seats.vacant(self.node.0.env.now(), need) {
-            // If this node is a home by one live layout but not by another, it first takes the place of a home of the
-            // other layout, since it has the record already.
+            // If this node is a home in one live layout but not in another, it first stands in for a home of the other layout, since it
+            // already has the record.
             if self.seats.was_asked(me) && !self.quorum.is_seated(me, home) {
                 self.quorum.sits(me, home);
                 self.seats.ask_fallback(home, me, Mono(u64::MAX));
@@ -337,10 +331,8 @@ fn is_overload(answer: &Answer) -> bool {
     matches!(answer, Answer::Said(PeerReply::Refused { failure }) if failure.reason == Reason::Overloaded)
 }
 
-/// How long this node waits after a replica has refused because of a newer layout. Meanwhile this node learns of that
-/// layout. Then it asks the replica again.
+/// The pause before resending to a replica that refused because of a newer layout. It gives this node time to learn that layout.
 const FENCE_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long after its deadline a put still asks fallbacks to take the places of silent homes. The time is enough even
-/// if a few of the fallbacks are silent too.
+/// How long after its deadline a put still sends hints for silent homes. This is enough even if a few of the fallbacks are silent too.
 pub(super) const FILL_SEATS: Duration = Duration::from_millis(4 * FALLBACK_AFTER_MS_MAX);

@@ -1,4 +1,4 @@
-//! Waits until a key changes, for clients that wait for it. A home knows at once. Another node asks a home.
+//! Waits until a key changes, for long-polling clients. A home watches its own record, and any other node asks a home.
 
 use crate::env::Mono;
 use crate::request::Health;
@@ -7,8 +7,8 @@ use gramme_core::{Key, PartitionId};
 use gramme_wire::{PeerReply, PeerRequest};
 use std::time::Duration;
 
-/// Returns the tag of a key's record, as a home holds it, once it is another than `tag`, or at the deadline. If no home answers,
-/// returns 0 after a moment: the caller must read the key to know.
+/// Returns the tag of a home's record of the key, once it differs from `tag` or at the deadline. If no home replies, returns 0 after a
+/// short pause, and the caller must read the key to find out.
 pub(crate) async fn watch(node: &Node, partition: PartitionId, key: &Key, tag: u64, deadline: Mono) -> u64 {
     if let Some(tag) = watch_here(node, partition, key, tag, deadline).await {
         return tag;
@@ -27,7 +27,7 @@ pub(crate) async fn watch(node: &Node, partition: PartitionId, key: &Key, tag: u
     0
 }
 
-/// The same at this node; `None` if it is no home of the key, or cannot read it.
+/// Like [`watch`], on this node's own replica. `None` if it is not a home of the key, or cannot read it.
 pub(crate) async fn watch_here(
     node: &Node,
     partition: PartitionId,
@@ -38,13 +38,13 @@ pub(crate) async fn watch_here(
     let watcher = node.0.store.watch(&node.home(partition)?.row(key));
     loop {
         let held = node.home(partition)?.read(key).await.ok()?.record().tag();
-        // A peer that asked needs some time for the answer.
+        // Leave time for the reply to reach a requesting peer.
         if held != tag || !watcher.next(deadline - MARGIN).await {
             return Some(held);
         }
     }
 }
 
-/// The pause if no home answers.
+/// The pause if no home replies.
 const AGAIN: Duration = Duration::from_millis(100);
 const MARGIN: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! Takes the answers to a read: checks them, joins them, and counts them.
+//! Handles the replies to a read: verifies, merges and counts them.
 
 use super::{Answered, Reading};
 use crate::peers::Answer;
@@ -41,7 +41,7 @@ impl Reading {
         changes: &[u8],
         frontier: Frontier,
     ) {
-        // Nearly always all homes answer the same bytes.
+        // All homes nearly always return the same bytes.
         let same = self.answered.iter().find(|held| held.encoded == encoded && changes.is_empty());
         let record = match same.map_or_else(|| self.read(&encoded, changes), |held| Ok(held.record.clone())) {
             Ok(record) => record,
@@ -53,7 +53,7 @@ impl Reading {
             format!("{} ({kind}) holds {}", self.node.name_of(from), describe(&record, complete))
         });
         self.fastest = self.fastest.or(home.then_some(from));
-        // Only the frontier of a home with a complete copy counts, since no other node reclaims.
+        // Only a complete home's frontier counts, since no other node reclaims.
         let frontier = if home && complete { frontier } else { Frontier::none() };
         let adds_nothing = same.is_some_and(|held| held.frontier == frontier);
         self.answered.push(Answered { node: from, home, encoded, record, frontier });
@@ -68,7 +68,7 @@ impl Reading {
                 self.complete_home = true;
                 self.quorum.ack(from, true);
             }
-            // The record of an incomplete copy is merged, but the home does not count towards R, as if it were down.
+            // An incomplete home's record is merged, but the home does not count towards R, as if it were down.
             (true, false) => {
                 self.incomplete += 1;
                 self.quorum.fail(from);
@@ -77,7 +77,7 @@ impl Reading {
         }
     }
 
-    /// Decodes an answer and checks its values.
+    /// Decodes a reply's record and verifies its values.
     fn read(&self, encoded: &Bytes, changes: &[u8]) -> Result<Rc<Record>, String> {
         if encoded.is_empty() {
             return Ok(Rc::default());

@@ -1,4 +1,4 @@
-//! What a read does after its client has the answer: it collects the late answers, and repairs the homes that had less.
+//! What a read does after it has replied to its client: it collects late replies, and repairs stale homes.
 
 use super::{Answered, Reading};
 use crate::coordinate::repair::repair;
@@ -8,8 +8,8 @@ use crate::request::Health;
 use gramme_core::{Context, Frontier, NodeId, reclaim};
 
 impl Reading {
-    /// Continues in the background after the client has its answer: collects the late answers, and then repairs the
-    /// homes whose answers had less. If all homes agree, no repair is sent.
+    /// Continues in the background once the client has its reply: collects late replies, and then repairs stale homes. If all homes agree,
+    /// no repair is sent.
     pub(super) fn go_on_behind(mut self) {
         if self.asked_peers == 0 {
             return;
@@ -32,7 +32,7 @@ impl Reading {
         });
     }
 
-    /// Sends the merged record to every home whose answer had less.
+    /// Sends the merged record to every stale home.
     fn repair(self) {
         if self.merged.is_empty() {
             return;
@@ -41,7 +41,7 @@ impl Reading {
             self.node.0.env.probe(Probe::Conflict);
         }
         let stale = self.stale_homes();
-        // While a large collection changes, the latest change is still on its way to the homes that are behind.
+        // While a large collection is changing, the latest change is probably still in flight to the stale homes.
         let is_passing = || self.merged.siblings().len() == 1 && self.node.0.store.is_changing(&self.row);
         if !stale.is_empty() && !is_passing() {
             let answers = self.answered.into_iter().map(|held| (held.node, held.record)).collect();
@@ -49,8 +49,8 @@ impl Reading {
         }
     }
 
-    /// Returns the homes whose answers had less than the merged record, or too little for the client's `min` context,
-    /// each with the frontier that it answered with.
+    /// Returns the homes whose records are behind the merged one, or behind the client's `min` context, each with the frontier from its
+    /// reply.
     fn stale_homes(&self) -> Vec<(NodeId, Frontier)> {
         let fails_session = |held: &Answered| {
             let holds = |min: &Context| reclaim::session_holds(&min.clock, [held.reply()]);
@@ -62,8 +62,8 @@ impl Reading {
         self.answered.iter().filter(is_stale).map(|held| (held.node, held.frontier.clone())).collect()
     }
 
-    /// If no home that was asked has a record, also asks the other homes, after the client has its answer: one of them
-    /// may have a record that the asked homes have lost.
+    /// If none of the queried homes has a record, also queries the others in the background: one of them may have a record that the queried
+    /// homes have lost.
     fn look_aside(&mut self) {
         let now = self.node.0.env.now();
         if !self.merged.is_empty() || !self.node.0.repairs.borrow_mut().may_look_aside(now) {

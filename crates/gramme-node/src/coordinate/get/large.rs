@@ -1,7 +1,7 @@
-//! Reads a large collection without sending all its elements.
+//! Reads a large collection without transferring all its elements.
 //!
-//! Replicas answer with summaries. The reader tells them which state it has, and a home that knows it adds what has changed since.
-//! The reader joins the answers first, and then fetches only the states that are left and that it still lacks.
+//! Replicas reply with summaries. The reader names the state that it has, and a home that knows this state adds the changes since. The
+//! reader merges the replies first, and then fetches only the surviving states that it still lacks.
 
 use super::Reading;
 use crate::coordinate::{OVERDUE, within};
@@ -10,7 +10,7 @@ use gramme_core::{Dot, NodeId, Record};
 use tokio::sync::oneshot;
 
 impl Reading {
-    /// Completes the joined answers. Returns `false` if some elements have not come.
+    /// Fetches the elements that the merged record lacks. Returns `false` if some did not arrive.
     pub(super) async fn fetch_elements(&mut self) -> bool {
         while let Some(dot) = self.lacking() {
             let holders = self.answered.iter().filter(|held| held.record.sibling(dot).is_some());
@@ -26,14 +26,14 @@ impl Reading {
         true
     }
 
-    /// Completes the joined answers from memory. Returns the first sibling whose elements are not there.
+    /// Fills in the merged record's elements from memory. Returns the first sibling whose elements are still missing.
     fn lacking(&mut self) -> Option<Dot> {
         self.node.0.store.complete(&self.row, &mut self.merged, &[]);
         self.merged.summaries().next().map(|(dot, _)| dot)
     }
 
-    /// Returns the joined answers with the elements of one more sibling. Waits no longer than the holder answers. A fetch that has
-    /// begun goes on without this read, so that a later one finds the elements however many they are.
+    /// Returns the merged record with the elements of one more sibling. Gives up if the holder goes silent. The fetch itself outlives this
+    /// read, so that a later read finds the elements, however many there are.
     async fn fetch_from(&self, holder: NodeId, dot: Dot) -> Option<Record> {
         let (node, deadline) = (&self.node, self.gather.deadline());
         let (partition, key, mut record) = (self.partition, self.get.key.detached(), self.merged.clone());

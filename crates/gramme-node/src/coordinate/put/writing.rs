@@ -12,11 +12,11 @@ use crate::shard::{Node, local};
 use gramme_core::{Key, Outcome, PartitionId, Verdict};
 use gramme_wire::{Done, Failure, PeerReply, Reason};
 
-/// A put whose record is in the local store and on its way to the other homes.
+/// A put whose record is in the local store and has been sent to the other homes.
 pub(in crate::coordinate) struct Writing {
     minted: Minted,
     spread: Spread,
-    /// When the client's request times out. This node asks fallbacks for a little longer.
+    /// When the client's request times out. Hints may still be sent for a little longer.
     deadline: Mono,
 }
 
@@ -52,7 +52,7 @@ impl Writing {
         Writing { minted, spread, deadline }
     }
 
-    /// Takes up a put that was sent to the other homes on the plain way.
+    /// Takes over a put that the fast path has sent to the other homes.
     pub(super) fn go_on(node: &Node, left: Left) -> Writing {
         let Left { open: Open { partition, live, began, deadline, asked, what, .. }, gather } = left;
         let Written { key, minted, need, pw, buffered } =
@@ -80,8 +80,7 @@ impl Writing {
             match self.spread.quorum.verdict() {
                 Verdict::Reached if own => return Ok(self.done()),
                 _ if self.spread.own_failed => return Err(self.failure()),
-                // Fails only when it is known whether this node itself has the record, since the failure says how many
-                // nodes have it.
+                // Wait for this node's own result before failing, since the failure reports how many nodes have the record.
                 Verdict::Impossible if !self.spread.quorum.is_pending(self.spread.node.id()) => {
                     return Err(self.failure());
                 }
@@ -93,9 +92,8 @@ impl Writing {
         }
     }
 
-    /// Waits until each home, or a fallback in its place, has the record, or until nobody is left to ask. At the
-    /// deadline, asks fallbacks to take the places of the homes that are still silent. If too many puts are waiting
-    /// like this already, asks the fallbacks at once and does not wait.
+    /// Waits until each home, or a fallback in its place, has the record, or there is no node left to ask. At the deadline, sends hints for
+    /// the homes that are still silent. If too many puts are already waiting like this, sends the hints immediately and does not wait.
     pub(super) async fn collect_late(&mut self) {
         self.spread.answered = true;
         self.spread.gather.heed_silence(false);
