@@ -1,4 +1,4 @@
-//! How a hole that a crash left is closed, and what waits for whom until then.
+//! Tests closing the holes that a crash leaves in seen clocks, and what is blocked until then.
 
 use crate::world::*;
 use gramme_core::closed::{Closed, End};
@@ -10,7 +10,7 @@ use gramme_node::env::Event;
 use gramme_node::probe::Probe;
 use gramme_wire::{Body, Generation, PeerReply, PeerRequest, Put, Reason};
 
-/// An incarnation that nobody lives any more; its first dot was never durable anywhere.
+/// A dead incarnation, whose first dot never became durable anywhere.
 const DEAD: Incarnation = Incarnation(9);
 
 fn only(n: u64) -> SeenRow {
@@ -21,7 +21,7 @@ fn generation() -> Generation {
     Generation { number: 5, complete: true }
 }
 
-/// A value of the dead incarnation was deleted; its tombstone waits under the hole.
+/// Deletes a value of the dead incarnation. The hole below its dot keeps the tombstone from being reclaimed.
 fn a_tombstone_under_a_hole(story: &Story) {
     let value = foreign(DEAD.0, 2, "v");
     story.peer_says(story.list[1], 5, 500_000, merge_of(2));
@@ -37,8 +37,8 @@ fn merge_of(n: u64) -> PeerRequest {
     merge("k", gramme_core::codec::encode_record(&foreign(DEAD.0, n, "v")))
 }
 
-/// A while in which the others agree with the node, live other incarnations and promise what they are asked; but for
-/// these. What was said about ends, in one word each.
+/// Runs for a while, with all peers except `silent` agreeing with the node, reporting other live incarnations, and accepting freezes.
+/// Returns the kinds of the messages that the node sent about closing.
 fn goes_on(story: &Story, silent: &[NodeId]) -> Vec<(NodeId, &'static str)> {
     let mut words = Vec::new();
     for _ in 0..4 * CLOSING_MS / 500 {
@@ -88,8 +88,7 @@ fn a_tombstone_that_waits_under_a_hole_goes_once_that_is_closed() {
     assert_eq!(tombstones(&story), (0, 0));
     assert_eq!(story.world.probed(Probe::Reclaimed), 1);
 
-    // What the dead node sent, and no other was known to have, comes too late. A node that shows it is told
-    // why.
+    // A write that the dead node sent, and that no other node reported, arrives too late. Its sender is notified of the closing.
     story.peer_says(story.list[1], 6, 500_000, merge_of(1));
     let said = story.heard();
     assert_eq!(said.iter().map(|said| word(&said.body)).collect::<Vec<_>>(), ["ends", "refused"]);
@@ -194,7 +193,7 @@ fn a_home_that_holds_what_is_void_has_lost_its_promise_and_is_refilled() {
     story.peer_says(story.list[1], 6, 0, PeerRequest::Ends { ends });
     assert_eq!(story.world.probed(Probe::Mistrusted), 1);
     assert_eq!(story.node.status().refilling.len(), 1);
-    // The next who brings something of that key finds nothing there to join it with.
+    // The next merge for that key finds the void write gone.
     let other = merge("k", gramme_core::codec::encode_record(&foreign(77, 1, "real")));
     story.peer_says(story.list[1], 7, 500_000, other);
     assert_eq!(values_of(&story.shows("k").1), ["real"]);

@@ -1,5 +1,4 @@
-//! How a node comes to know what the others say of themselves, and what it does not believe. The test plays a peer that
-//! knows things.
+//! Tests gossip: how a node learns facts about other nodes, and which it rejects. The test plays a peer.
 
 use crate::world::*;
 use bytes::Bytes;
@@ -19,7 +18,7 @@ fn fact(address: &str) -> NodeFact {
     NodeFact { name: "ada".to_string(), address: address.to_string(), ..NodeFact::default() }
 }
 
-/// What node 42, a stranger to the layout, said at this millisecond of the story's wall clock.
+/// The gossip entry of node 42, which is not in the layout, stamped `ms` after the test's start.
 fn said_at(ms: u64, address: &str) -> (Name, Entry) {
     fact(address).entry(NodeId(42), Stamp::from_ms(WALL_MS + ms), 7)
 }
@@ -39,12 +38,12 @@ fn known(story: &Story) -> Vec<NodeKnown> {
     }
 }
 
-/// The address that it knows of node 42.
+/// The address that the node knows for node 42.
 fn address_known(story: &Story) -> Option<String> {
     known(story).into_iter().find(|known| known.node == NodeId(42)).map(|known| known.fact.address)
 }
 
-/// One whole exchange with a peer that knows this; says in how many steps of the peer.
+/// Runs a complete gossip exchange with a peer whose state is `theirs`. Returns how many steps the peer took.
 fn exchange(story: &Story, theirs: &mut Gossip) -> usize {
     let peer = story.list[1];
     story.reconciled();
@@ -221,7 +220,7 @@ fn what_a_node_says_at_its_start_wins_over_what_it_said_before() {
     exchange(&story, &mut theirs);
     let second = own_entry(&story, &theirs);
     assert!(second.stamp > first.stamp && second.tie != first.tie, "{first:?}, then {second:?}");
-    // The same on an empty disk, with a clock that has gone back: what it said is still out there, and later.
+    // The same with an empty disk and a clock that has gone back: peers still have the node's old entry, with a later stamp.
     let story = Story::at_home();
     exchange(&story, &mut theirs);
     assert_eq!(own_entry(&story, &theirs), second, "it has only just heard of it");

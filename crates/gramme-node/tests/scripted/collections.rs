@@ -1,4 +1,4 @@
-//! Large collections: what homes store, and what they tell each other of a change.
+//! Tests large collections: what homes store, and what they send each other for a change.
 
 mod apart;
 mod lagging;
@@ -13,7 +13,7 @@ use gramme_node::rows::{KIND_DATA, KIND_ELEMENT};
 use gramme_wire::{Body, Expect, Op, PeerReply, PeerRequest, Put};
 use std::collections::BTreeMap;
 
-/// Changes fields of a hash: to this text, or removes them if there is none.
+/// Sets fields of a hash to `text`, or removes them if it is `None`.
 fn edit(fields: impl Iterator<Item = u32>, text: Option<&str>, request: u128) -> Request {
     let to = |n| text.map_or(To::Gone, |text| To::Value(format!("{text} {n}").into()));
     let list = fields.map(|n| Edit { name: format!("field {n:04}").into(), to: to(n) }).collect();
@@ -26,7 +26,7 @@ fn hash() -> Key {
     Key::new("default", b"hash").expect("a sound key")
 }
 
-/// Brings what one node has said to another, and returns its answer.
+/// Delivers one node's request to another, and returns the reply.
 fn bring(said: &Said, from: &Story, to: &Story) -> PeerReply {
     let Body::Request(request) = &said.body else { panic!("a request: {said:?}") };
     to.peer_says(from.node.status().node, said.correlation, 500_000, request.clone());
@@ -37,11 +37,11 @@ fn bring(said: &Said, from: &Story, to: &Story) -> PeerReply {
     }
 }
 
-/// Has the first home coordinate a write, and returns what the others are told. They take it.
+/// Runs a write with the first home as its coordinator and the other homes accepting it. Returns the messages sent to them.
 fn written(first: &Story, others: &[&Story], request: Request) -> Vec<Said> {
     let put = first.asks(request);
     let mut told = first.heard();
-    // A conditional write asks first what the others hold.
+    // A conditional write first reads from the other homes.
     for said in &told.clone() {
         let to = first.list.iter().position(|&id| id == said.to).expect("a home");
         first.answers(said, others.get(to - 1).map_or(PeerReply::Merge, |other| bring(said, first, other)));
@@ -56,8 +56,8 @@ fn written(first: &Story, others: &[&Story], request: Request) -> Vec<Said> {
     told
 }
 
-/// Lets these nodes hear each other until all are quiet. The others take every write and say nothing else. Returns what went between
-/// these nodes.
+/// Relays messages between these nodes until none are left. All other peers acknowledge writes and ignore the rest. Returns the relayed
+/// messages.
 fn talk(nodes: &[&Story]) -> Vec<Body> {
     let mut all = Vec::new();
     loop {
@@ -89,7 +89,7 @@ fn fields_of(record: &Record) -> BTreeMap<String, String> {
     elements.iter().flat_map(|it| it.iter()).map(|(name, value)| (word(name), word(&value))).collect()
 }
 
-/// What a client of this node reads, while the other homes answer.
+/// Reads the hash at a node, with `other` replying for the other homes.
 fn read(story: &Story, other: &Story) -> BTreeMap<String, String> {
     let got = story.asks(Request::Get(Get::new(hash())));
     story.heard().iter().for_each(|said| story.answers(said, bring(said, story, other)));
@@ -111,7 +111,7 @@ fn bytes_of(body: &Body) -> usize {
     }
 }
 
-/// Returns the record that a home has, with summaries.
+/// Returns a home's stored record, with summaries instead of elements.
 fn held(story: &Story) -> Record {
     let row = rows(story, KIND_DATA).pop().expect("it has the hash");
     decode_record(&row.1).expect("a record")
@@ -149,7 +149,7 @@ fn a_change_of_a_large_collection_writes_and_sends_only_what_has_changed() {
     assert_eq!(read(&second, &first).len(), 3);
 }
 
-/// While a change is on its way, homes hold different states. A reader then needs no more than the names of these.
+/// While a change is in flight, homes have different states. Their summaries are then enough for a reader.
 #[test]
 fn a_reader_knows_the_state_that_a_change_replaces() {
     let first = Story::at_home();
@@ -181,7 +181,7 @@ fn a_reader_knows_the_state_that_a_change_replaces() {
     assert!(second.heard().is_empty());
 }
 
-/// A client has read a home that has more than the coordinator of its change. Its context names writes that are not there.
+/// A client has read from a home that is ahead of its change's coordinator, so its context includes writes that the coordinator lacks.
 #[test]
 fn a_change_keeps_what_its_client_has_seen_and_its_coordinator_has_not() {
     let first = Story::at_home();
@@ -212,7 +212,7 @@ fn a_removal_without_a_context_takes_what_a_read_finds() {
     assert_eq!(fields_of(&held(&first)).len(), 3);
 }
 
-/// The tombstone once knew only the elements that its coordinator had. The others came back with a write beside it.
+/// Regression test: the tombstone covered only the elements that its coordinator had, so a concurrent write brought back the others.
 #[test]
 fn a_delete_takes_all_elements_that_its_client_has_seen() {
     let (first, second) = (Story::at_home(), Story::at_second_home());
@@ -247,7 +247,7 @@ fn administrators_hear_of_a_large_collection_that_changes_often_from_one_home() 
     assert_eq!(first.node.status().busy, []);
 }
 
-/// Reads the hash at a node, while one home answers for all. Returns the fields, and the bytes of all answers.
+/// Reads the hash at a node, with one home replying for all. Returns the fields, and the total size of the replies.
 fn read_from(story: &Story, home: &Story) -> (BTreeMap<String, String>, usize) {
     let (got, mut bytes) = (story.asks(Request::Get(Get::new(hash()))), 0);
     while got.is_open() {
@@ -262,7 +262,7 @@ fn read_from(story: &Story, home: &Story) -> (BTreeMap<String, String>, usize) {
     (fields_of(&got.got().record), bytes)
 }
 
-/// In a cluster of more than N nodes, most commands come to a node that is no home. Each once fetched all elements.
+/// Regression test: with more than N nodes, most commands arrive at a node that is not a home, and each fetched all elements.
 #[test]
 fn a_node_that_is_no_home_fetches_the_elements_once() {
     let (home, other) = (Story::at_home(), Story::at_fallback());
@@ -316,7 +316,7 @@ fn elements_can_be_removed_from_a_collection_that_two_sides_have_made_too_large(
     assert!(is_taken(4, edit(0..1, None, 4)));
 }
 
-/// A pop once began again after each push, so busy producers starved the workers of a queue.
+/// Regression test: a pop restarted after each push, so busy producers starved a queue's workers.
 #[test]
 fn a_write_that_expects_its_elements_fails_only_if_these_change_before_it() {
     for (meanwhile, is_applied) in [(9, true), (3, false)] {

@@ -1,4 +1,4 @@
-//! Writes that expect something of their key, and writes that do not wait for disks.
+//! Tests conditional writes and buffered writes.
 
 use crate::world::*;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ fn expecting(name: &str, value: &'static str, request: u128, expect: Expect) -> 
     Put { expect: Some(expect), ..put(name, value, request) }
 }
 
-/// The other homes answer all that they are asked: reads with this, merges at once.
+/// Makes the other homes reply to reads with `record`, and acknowledge merges.
 fn homes_hold(story: &Story, record: &Record) {
     for _ in 0..4 {
         for said in story.heard() {
@@ -61,7 +61,7 @@ fn a_retry_of_a_conditional_write_finds_its_first_attempt_and_not_a_failed_condi
     assert_eq!(again.done().dot, dot);
 }
 
-/// The home stores the whole list, and the retry has only what it changes: LPOP once took a second item for the first one.
+/// Regression test: the home stores the whole list and the retry carries only its edits, so a retried LPOP popped a second item.
 #[test]
 fn a_retry_of_a_conditional_edit_finds_its_first_attempt_also_under_another_write() {
     let story = Story::at_home();
@@ -218,7 +218,7 @@ fn the_places_of_silent_homes_are_asked_for_durable_hints() {
     assert!(matches!(hint.body, Body::Request(PeerRequest::Merge { buffered: false, .. })));
 }
 
-/// For some seconds after a delete, the coordinator took its own tombstone for a write that had come since its read.
+/// Regression test: for some seconds after a delete, the coordinator mistook its own tombstone for a write that came after its read.
 #[test]
 fn a_key_is_absent_if_another_home_has_reclaimed_the_tombstone_that_is_still_here() {
     let story = Story::at_home();

@@ -1,4 +1,4 @@
-//! What a node makes of a disk that is full, and of rows that it cannot read.
+//! Tests how a node handles a full disk and unreadable rows.
 
 use crate::world::*;
 use gramme_core::bucket::Level;
@@ -28,7 +28,7 @@ fn everything() -> ListPage {
     }
 }
 
-/// The row of `k` holds "old" here, durably, and at nobody else.
+/// Returns a node that has `k` = "old" on its disk. No other node has it.
 fn with_an_old_value() -> Story {
     let story = Story::at_home();
     let put = story.asks(write(Put { w: Some(Level::One), ..put("k", "old", 1) }));
@@ -50,7 +50,7 @@ fn count(story: &Story, probe: Probe) -> usize {
     story.world.probes.borrow().iter().filter(|&&seen| seen == probe).count()
 }
 
-/// How many commits the disk has begun after the first one, which took 200 us, if so many merges wait for it.
+/// Returns how many commits start immediately after the first, which takes 200 us, when `merges` merges are waiting.
 fn commits_after_the_first(merges: usize) -> usize {
     let story = Story::at_home();
     let before = story.world.disk.commits();
@@ -118,7 +118,7 @@ fn a_full_disk_refuses_writes_while_reads_go_on_and_takes_them_again_when_there_
     assert_eq!((count(&story, Probe::DiskFull), count(&story, Probe::DiskHasRoom)), (1, 1));
 }
 
-/// A full cluster refused deletes too, so nobody but an administrator could make room.
+/// Regression test: a full cluster refused deletes too, so only an administrator could free space.
 #[test]
 fn a_nearly_full_disk_takes_what_makes_room_and_nothing_else() {
     let story = Story::at_only_home();
@@ -148,7 +148,7 @@ fn a_nearly_full_disk_takes_what_makes_room_and_nothing_else() {
     assert_eq!((count(&story, Probe::DiskFull), count(&story, Probe::DiskHasRoom)), (1, 1));
 }
 
-/// It said that too few nodes had answered.
+/// Regression test: the error used to say that too few nodes had replied.
 #[test]
 fn a_node_on_a_full_disk_names_the_disk_if_nobody_else_answers() {
     let story = Story::at_only_home();
@@ -183,7 +183,7 @@ fn a_node_opens_on_a_full_disk_for_reads_alone() {
     let story = Story::open(0, memory.clone(), DataState::Complete);
     story.asks(write(Put { w: Some(Level::One), ..put("k", "old", 1) })).done();
     let story = Story::reopened_full(&story, memory);
-    // It can tell nobody what it has durably seen, and trusts itself after a while all the same.
+    // It cannot report its seen clock to anyone, but still trusts its data after a timeout.
     story.pass_ms(CHECK_MS);
     let got = story.asks(read_one("k"));
     assert_eq!(values_of(&got.got().record), ["old"]);
@@ -278,7 +278,7 @@ fn an_unproven_or_silent_home_leaves_a_damaged_row_refused() {
     assert!(story.heard_words().contains(&(story.list[1], "refused")));
 }
 
-/// Whatever a scan lacks may be there all the same: nobody may believe to have everything that this home has.
+/// A scan that hit damage may have missed rows, so the puller must not conclude that it has everything that this home has.
 #[test]
 fn a_page_with_a_damaged_place_is_told_and_proves_nothing() {
     let story = with_an_old_value();

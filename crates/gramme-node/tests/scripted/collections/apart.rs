@@ -1,5 +1,5 @@
-//! Homes of a large collection that have missed writes, or have both coordinated some. They once sent and stored all elements again
-//! for each request, until they stood still.
+//! Tests homes of a large collection that have diverged, by missing writes or by both coordinating some. They used to resend and store all
+//! elements for each request, until they stalled.
 
 use super::*;
 use gramme_core::Outcome;
@@ -8,14 +8,14 @@ use gramme_node::Probe;
 use gramme_node::request::{CopyPage, ListPage, Restore};
 use gramme_wire::Reason;
 
-/// Two homes with the same 900 fields, which take some 20,000 bytes in a message.
+/// Two homes with the same 900 fields, which take about 20,000 bytes in a message.
 fn homes() -> (Story, Story) {
     let (first, second) = (Story::at_home(), Story::at_second_home());
     written(&first, &[&second], edit(0..900, Some("old"), 1));
     (first, second)
 }
 
-/// Has a home coordinate a write. Returns what it tells the other one, which has not arrived yet.
+/// Makes a home coordinate a write. Returns its message to `other`, undelivered.
 fn coordinated(home: &Story, other: &Story, request: Request) -> Said {
     let Request::Put(put) = request else { panic!("a put") };
     home.peer_says(home.list[2], put.request.0 as u64, 900_000, PeerRequest::Forward { put });
@@ -25,7 +25,7 @@ fn coordinated(home: &Story, other: &Story, request: Request) -> Said {
     told.into_iter().find(|said| said.to == other.node.status().node).expect("it tells the other home")
 }
 
-/// Lets the time pass for which homes keep former states.
+/// Waits until the home has dropped its earlier states of the collection.
 fn forget(home: &Story) {
     home.pass_ms(6000);
     home.heard();
@@ -152,7 +152,7 @@ fn a_read_begins_again_if_the_home_whose_elements_it_lacks_falls_silent() {
     assert_eq!(fields_of(&got.got().record)["field 0007"], "old 7");
 }
 
-/// The home once acknowledged the removal, and the field stayed.
+/// Regression test: the home acknowledged the removal, but the field stayed.
 #[test]
 fn a_home_that_cannot_get_what_its_client_has_seen_removes_nothing() {
     let (first, second) = (Story::at_home(), Story::at_second_home());
@@ -195,7 +195,7 @@ fn homes_unite_the_siblings_of_a_large_collection_in_turn() {
     );
 }
 
-/// The reader then kept what it had read as the latest state, and the next write built on that.
+/// Regression test: the reader cached what it had read as the latest state, and the next write built on that.
 #[test]
 fn a_slow_read_from_the_disk_does_not_undo_a_write_that_overtakes_it() {
     let (first, second) = homes();
@@ -211,7 +211,7 @@ fn a_slow_read_from_the_disk_does_not_undo_a_write_that_overtakes_it() {
     assert_eq!((&*all["field 0000"], &*all["field 0001"]), ("new 0", "new 1"));
 }
 
-/// Lists went by the sibling that was written last. So SCAN and exports left out a key that GET showed.
+/// Regression test: listings used only the last written sibling, so SCAN and exports omitted a key that GET returned.
 #[test]
 fn a_list_has_a_collection_if_a_read_finds_elements_in_it() {
     for (size, values) in [(4, false), (4, true), (900, false), (900, true)] {
@@ -246,7 +246,7 @@ fn a_backup_and_a_restore_of_a_very_large_collection_send_it_in_pages() {
     assert!(said.iter().all(|body| bytes_of(body) < 300_000));
 }
 
-/// Each short absence of a home made a fallback fetch, store and remove all elements, and stand still meanwhile.
+/// Regression test: each short outage of a home made a fallback fetch, store and remove all elements, and stall meanwhile.
 #[test]
 fn a_very_large_collection_gets_a_hint_only_if_fewer_than_two_homes_answer() {
     let first = Story::at_home();

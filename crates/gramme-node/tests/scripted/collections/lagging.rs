@@ -38,7 +38,7 @@ fn persist(record: &Record, request: u128) -> Put {
     Put { context, ttl_ms: Some(0), ..put }
 }
 
-/// Has a home coordinate a write that only the other homes in `nodes` get. The rest answer reads with nothing.
+/// Makes `nodes[0]` coordinate a write that only the homes in `nodes` receive. The others reply to reads with no record.
 fn coordinate(nodes: &[&Story], put: Put) {
     let coordinator = nodes[0];
     let pending = coordinator.asks(write(put));
@@ -92,7 +92,7 @@ fn a_delete_at_a_home_that_missed_an_addition_replaces_the_addition() {
     coordinate(&[&first], add(99, 2));
     let context = Some(Context::of(&stored(&first), None));
     let pending = second.asks(write(Put { op: Op::Delete { collection: None }, context, ..set("", 3) }));
-    // The first home answers reads, but adds once more before it gets the tombstone.
+    // The first home replies to reads, but adds once more before it gets the tombstone.
     while pending.is_open() {
         for said in second.heard() {
             let is_read = word(&said.body) == "read";
