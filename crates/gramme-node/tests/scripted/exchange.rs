@@ -1,4 +1,4 @@
-//! Homes that compare what they have seen, pull what they lack, and are refilled when they have lost something.
+//! Tests anti-entropy and refill: homes compare seen clocks, pull what they lack, and are refilled after data loss.
 
 use crate::world::*;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use gramme_wire::{
     Body, Compared, Difference, Generation, PeerReply, PeerRequest, PullOf, PullPage, Pulled, Remembered,
 };
 
-/// Incarnation 9 up to this number.
+/// A seen clock with the dots of incarnation 9 up to `n`.
 fn up_to(n: u64) -> Seen {
     let mut seen = Seen::new();
     seen.set_row(Incarnation(9), SeenRow::from_runs([(0, n)]));
@@ -26,7 +26,7 @@ fn generation(number: u64) -> Generation {
     Generation { number, complete: true }
 }
 
-/// A peer answers digests: it has seen this, and remembers that of the node.
+/// Builds a peer's reply to digests, with its own seen clock and what it remembers of the node's.
 fn differs(said: &Said, seen: Seen, remembered: Option<Remembered>) -> PeerReply {
     let Body::Request(PeerRequest::Digests { digests }) = &said.body else {
         panic!("digests were expected: {said:?}")
@@ -54,7 +54,7 @@ fn page(pulled: Vec<Pulled>, next: Option<&str>, sigma: Option<Seen>) -> PeerRep
     })
 }
 
-/// The one message of a kind that was heard.
+/// Returns the only sent message of this kind.
 fn only(story: &Story, kind: &str) -> Said {
     let mut said: Vec<Said> = story.heard().into_iter().filter(|said| word(&said.body) == kind).collect();
     assert_eq!(said.len(), 1, "one {kind} was expected: {said:?}");
@@ -79,7 +79,7 @@ fn keys_of(body: &Body) -> (Vec<String>, Option<String>) {
     (pulled.iter().map(|one| name(&one.key)).collect(), next.as_ref().map(name))
 }
 
-/// The peer lacks nothing but what this story is about: a round of digests and its answer.
+/// Runs one round of digests, to which the peer replies with `seen` and `remembered`.
 fn a_round(story: &Story, peer: usize, seen: Seen, remembered: Option<Remembered>) {
     story.digests_to(story.list[peer]);
     story.pass_ms(EXCHANGE_MS * 5 / 4);
@@ -249,7 +249,7 @@ fn a_home_pulls_a_hint_store_as_it_pulls_a_home() {
     only(&story, "refused");
 }
 
-/// Answers the pull of a refill with everything that the peer holds.
+/// Replies to a refill's pull with everything that the peer has.
 fn fills(story: &Story, pull: &Said, pulled: Vec<Pulled>, frontier: Frontier) {
     let sigma = Some(Box::new(up_to(1)));
     let body = PeerReply::Pull(PullPage {
@@ -264,7 +264,7 @@ fn fills(story: &Story, pull: &Said, pulled: Vec<Pulled>, frontier: Frontier) {
     story.answers(pull, body);
 }
 
-/// The refills that it begins, once it is told that nothing has ended.
+/// Replies to surveys that no incarnation has ended, and returns the full pulls that the node then starts.
 fn full_pulls(story: &Story) -> Vec<Said> {
     let mut said = story.heard();
     for asked in said.iter().filter(|said| word(&said.body) == "survey") {
@@ -330,7 +330,7 @@ fn a_home_that_has_pulled_every_other_one_whole_waits_for_nobodys_word_any_more(
     assert!(story.shows("k").0);
 }
 
-/// What was pulled after an earlier loss does not count for this one.
+/// Pulls that followed an earlier loss do not count for this one.
 #[test]
 fn a_loss_that_a_full_disk_cannot_store_is_refilled_by_every_home_all_the_same() {
     let story = Story::at_home();
@@ -347,7 +347,7 @@ fn a_loss_that_a_full_disk_cannot_store_is_refilled_by_every_home_all_the_same()
     assert_eq!(story.node.status().refilling[0].from, story.list[1..3]);
 }
 
-/// The home took itself for complete, and answered "not found" for a record that its disk had refused for a moment.
+/// Regression test: the home considered itself complete, and replied "not found" for a record that its disk had briefly refused.
 #[test]
 fn a_refill_begins_again_if_this_homes_own_disk_has_refused_a_record() {
     let story = Story::at_home();
@@ -361,7 +361,7 @@ fn a_refill_begins_again_if_this_homes_own_disk_has_refused_a_record() {
     assert_eq!(story.node.status().refilling[0].from, story.list[1..3]);
 }
 
-/// No page of the refill shows the damaged row, but the cache still had it.
+/// Regression test: the refill's scans skipped the damaged row, but the cache still had it.
 #[test]
 fn a_refilled_home_does_not_show_the_old_value_of_a_row_that_is_damaged_on_its_disk() {
     let story = Story::at_home();
@@ -384,7 +384,7 @@ fn a_refilled_home_does_not_show_the_old_value_of_a_row_that_is_damaged_on_its_d
     );
 }
 
-/// It lies in no page of the engine yet, where the session looks for what its source does not have.
+/// The session scans the engine for records that its source lacks, and this record is not in the engine yet.
 #[test]
 fn what_came_late_just_before_a_session_is_judged_by_it_though_it_is_not_durable_yet() {
     let story = Story::at_home();
@@ -393,7 +393,7 @@ fn what_came_late_just_before_a_session_is_judged_by_it_though_it_is_not_durable
     let pulls = full_pulls(&story);
     let overwritten = encode_record(&foreign(9, 1, "overwritten and reclaimed"));
     story.world.disk.hold_commits(true);
-    // One batch is on its way, and whatever else is written waits for it in memory.
+    // One batch is being committed, so further writes wait in memory.
     story.peer_says(story.list[1], 5, 500_000, merge("busy", encode_record(&foreign(8, 1, "v"))));
     story.peer_says(story.list[1], 6, 500_000, merge("k", overwritten));
     let all_have_seen = Frontier::from_bases([(Incarnation(9), 100)]);
@@ -419,7 +419,7 @@ fn a_restart_in_the_middle_goes_on_with_the_nodes_that_are_missing() {
     let story = Story::reopened(&story, memory.clone());
     assert_eq!(story.seen().0, generation, "a generation goes on over restarts");
     assert_eq!(story.node.status().refilling[0].from, story.list[2..3]);
-    // Whether it was asked by now and did not answer, or was not: it is asked again.
+    // The missing home is asked again, whether or not it has already been asked without a reply.
     story.pass_ms(SURVEY_MS);
     story.heard();
     let mut pulls = Vec::new();
@@ -477,7 +477,7 @@ fn what_is_late_for_a_member_is_not_taken_while_that_refills_a_home() {
         .into_iter()
         .find(|said| matches!(said.body, Body::Request(PeerRequest::PullMore { .. })));
 
-    // The page that would have shown it is past, and the frontier comes with the last one.
+    // The page with that key has already passed, and the frontier arrives only with the last page.
     for (name, n) in [("gone", 1), ("new", 7)] {
         story.peer_says(story.list[2], n, 500_000, merge(name, encode_record(&foreign(9, n, name))));
     }
@@ -517,8 +517,8 @@ fn after_a_start_silence_waits_for_the_word_of_the_co_homes_or_two_seconds() {
     assert!(story.shows("k").0, "nobody can wait for ever");
 }
 
-/// It vouches for no frontier before: who took its rows without that could not tell what was let go by it from what
-/// this home never had, and would keep what is long overwritten.
+/// Until then it cannot vouch for a frontier. A node that pulled its rows without one could not distinguish reclaimed records from those
+/// that this home never had, and would keep values that were overwritten long ago.
 #[test]
 fn a_home_that_has_just_started_gives_nobody_everything_before_the_others_have_spoken() {
     let story = Story::unasked(MemoryEngine::new());

@@ -1,4 +1,4 @@
-//! Values that live for a while: what is read when, and who puts the tombstone in their place.
+//! Tests values with a TTL: what reads return, and which home replaces them with a tombstone.
 
 use crate::world::*;
 use gramme_core::limits::{EXPIRY_HELD_BACK_MS, RECLAIM_MS};
@@ -13,7 +13,7 @@ fn short_lived(name: &str, ttl_ms: u64) -> Put {
     Put { ttl_ms: Some(ttl_ms), w: Some(gramme_core::bucket::Level::One), ..put(name, "v", 1) }
 }
 
-/// Answers every merge for as long as this; gives the records that were sent, with their times.
+/// Acknowledges every merge for `ms`, and returns the records that were sent.
 fn merges_within(story: &Story, ms: u64) -> Vec<Record> {
     let mut sent = Vec::new();
     for _ in 0..ms / 500 {
@@ -68,7 +68,7 @@ fn an_expired_value_that_a_silent_home_holds_up_is_replaced_by_a_tombstone() {
     assert_eq!(again.siblings(), buried.siblings(), "the value does not come back");
 }
 
-/// What an EXPIRE writes beside a SET at another node, or beside the end of the value's time at a third.
+/// An EXPIRE that is concurrent with a SET at a second node, or with the value's expiry at a third.
 #[test]
 fn a_value_that_is_to_live_longer_hides_no_newer_one_and_no_burial_hides_it() {
     let story = Story::at_home();
@@ -84,7 +84,7 @@ fn a_value_that_is_to_live_longer_hides_no_newer_one_and_no_burial_hides_it() {
     assert_eq!(extended.stamp, old.siblings()[0].stamp, "it keeps its place in time");
     assert_eq!(both.siblings().len(), 2, "the old value is replaced, and the newer one is not");
     assert_eq!(both.last_written().map(|it| it.request.0), Some(2), "the newer one shows");
-    // Another home has put a tombstone in the place of the old value, under a greater name.
+    // Another home has replaced the old value with a tombstone, whose dot is greater.
     let (expired, stamp) = old.expired(u64::MAX).expect("it expires some day");
     let dot = gramme_core::Dot::new(gramme_core::Incarnation(u64::MAX), 1);
     let tombstone = Sibling { dot, stamp, content: Content::Tombstone, ..extended.clone() };

@@ -1,4 +1,4 @@
-//! What a reader is told, and what a read sets in motion.
+//! Tests gets: their results, hedging and read repair.
 
 use crate::world::*;
 use gramme_core::bucket::Level;
@@ -23,7 +23,7 @@ fn a_hundred_reads_of_a_settled_key_cause_no_write() {
     let record = settle(&story, "k", "v");
     let commits = story.world.disk.commits();
     for at in 0..100 {
-        // A read that explains itself does not go the plain way.
+        // A read with `explain` skips the fast path.
         let get = story.asks(Request::Get(Get { explain: at % 2 == 1, ..get("k") }));
         let asked = story.heard();
         assert_eq!(asked.iter().map(|s| word(&s.body)).collect::<Vec<_>>(), ["read"]);
@@ -49,7 +49,7 @@ fn a_stale_home_is_sent_what_it_lacks_after_the_answer() {
     assert_eq!(record_in(&repairs[0]), record);
 }
 
-/// A fallback's hint of a settled key remembers what its homes do not: clocks and requests are no reason to write.
+/// A fallback's hint may have dots and request ids that the homes have dropped. Such differences alone must not cause a repair.
 #[test]
 fn what_only_a_clock_knows_is_no_reason_to_repair_unless_a_session_waits_for_it() {
     let story = Story::at_home();
@@ -61,7 +61,7 @@ fn what_only_a_clock_knows_is_no_reason_to_repair_unless_a_session_waits_for_it(
     story.heard().iter().for_each(|said| story.answers(said, holds(&knowing)));
     assert_eq!(values_of(&get.got().record), ["v"]);
     assert_eq!((story.heard().len(), story.world.probed(Probe::ReadRepair)), (0, 0));
-    // A token that has it would make every read wait for one replica more.
+    // With such a dot in a session token, every read would wait for one more replica.
     let get = story.asks(all(Some(Context::of(&knowing, None))));
     story.heard().iter().for_each(|said| story.answers(said, holds(&knowing)));
     get.got();
@@ -243,7 +243,7 @@ fn a_hundred_readers_of_a_stale_key_cause_one_repair() {
     let repairs = story.heard();
     assert_eq!(repairs.len(), 1, "one repair is on its way");
     story.answers(&repairs[0], PeerReply::Merge);
-    // Had it not arrived, the next reader would see the need again.
+    // If the repair had been lost, the next read would trigger another.
     let again = loop {
         let get = story.asks(read("k"));
         let asked = story.heard();

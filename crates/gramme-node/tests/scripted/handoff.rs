@@ -1,4 +1,4 @@
-//! How hints come home, and when a fallback may forget them.
+//! Tests hinted handoff, and when a fallback may delete its hints.
 
 use crate::world::*;
 use gramme_core::bucket::Level;
@@ -21,7 +21,7 @@ fn hint(story: &Story, name: &str, record: &Record, home: NodeId) {
     assert_eq!(story.heard_words(), [(story.list[0], "merge reply")]);
 }
 
-/// Every offer since the last look; each waits for its slice of background work.
+/// Returns the offers sent since the last call, after a short wait for their slices of background work.
 fn offers(story: &Story) -> Vec<Said> {
     story.pass_ms(20);
     story.heard().into_iter().filter(|said| word(&said.body) == "offer").collect()

@@ -1,4 +1,4 @@
-//! What a fallback does in the place of homes, and how a coordinator finds one.
+//! Tests how a fallback stands in for homes, and how a coordinator chooses one.
 
 use crate::world::*;
 use gramme_core::bucket::Level;

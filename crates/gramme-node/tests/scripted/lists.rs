@@ -1,4 +1,4 @@
-//! Pages of keys: each key once, none left out.
+//! Tests paged listings, which must return each key exactly once.
 
 use crate::world::*;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! The engine has lost rows, and does not know their keys.
+//! Tests recovery when the engine has lost rows and does not know their keys.
 
 use crate::world::*;
 use gramme_core::limits::EXCHANGE_MS;
@@ -19,7 +19,7 @@ fn each_home_is_refilled_once_after_each_loss() {
     assert!(story.seen().0.number > first.number);
 }
 
-/// The copy waited for other homes for ever, and refused to say "not found".
+/// Regression test: the replica waited for other homes forever, and refused to reply "not found".
 #[test]
 fn without_other_homes_a_refill_ends_by_itself() {
     let story = Story::at_only_home();

@@ -1,5 +1,5 @@
-//! Stories of one node, told against the test itself, which plays its clients, its peers, its clock and its
-//! disk. What needs several real nodes is the simulator's.
+//! Scripted tests of a single node. Each test plays the node's clients, peers, clock and disk. Tests that need several real nodes belong in
+//! the simulator.
 #![allow(clippy::unwrap_used, clippy::expect_used, unreachable_pub)] // a test's unwrap is its assertion
 
 mod admission;

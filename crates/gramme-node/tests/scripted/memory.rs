@@ -1,4 +1,4 @@
-//! What a node takes and refuses while its memory is full.
+//! Tests what a node accepts and refuses while its memory is full.
 
 use crate::world::*;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ fn out_of_memory() -> PeerReply {
     refuse(Reason::OutOfMemory("full".to_owned()))
 }
 
-/// Answers every request to a peer with `reply`, until the node is silent.
+/// Replies to every request with `reply`, until the node sends no more.
 fn answer_all(story: &Story, reply: impl Fn(&Said) -> PeerReply) {
     while let said = story.heard()
         && !said.is_empty()
@@ -34,7 +34,7 @@ fn answer_all(story: &Story, reply: impl Fn(&Said) -> PeerReply) {
     }
 }
 
-/// Runs a write that no other node will coordinate. They have nothing of the key, and take what this node replicates.
+/// Runs a write that the other nodes refuse to coordinate. They do not have the key, and accept this node's merges.
 fn write_here(story: &Story, put: Put) -> Pending {
     let pending = story.asks(write(put));
     answer_all(story, |said| match said.body {
@@ -145,7 +145,7 @@ fn a_collection_grows_and_loads_only_while_it_fits_into_memory() {
     assert_eq!(read().got().record.large_collections().map(|elements| elements.len()).sum::<usize>(), 500);
 }
 
-/// Tells the node that a peer has seen two writes, in two rounds of digests. Returns the pull that it begins.
+/// Reports a peer's seen clock to the node, in up to two rounds of digests. Returns the pull that the node starts.
 fn pull_after_digests(story: &Story, seen: &Seen) -> Option<Said> {
     (0..2).find_map(|_| {
         story.pass_ms(EXCHANGE_MS * 5 / 4);

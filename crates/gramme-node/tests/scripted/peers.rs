@@ -1,4 +1,4 @@
-//! What a node does for its peers, and what it does not let them do to it.
+//! Tests how a node serves its peers' requests, and how it protects itself from bad ones.
 
 use crate::world::*;
 use gramme_core::bucket::{BucketFact, BucketSettings, Level};
@@ -162,7 +162,7 @@ fn settings_that_were_acknowledged_are_in_force_however_far_ahead_the_old_ones_w
 #[test]
 fn a_clock_that_drifts_makes_no_peer_late() {
     let story = Story::at_home();
-    // The peers' clocks lose twenty millionths, over two days, on one connection.
+    // The peers' clocks run 20 ppm slow, for two days on one connection.
     story.world.peers_lose.set(20);
     for minute in 0..2 * 24 * 60u64 {
         let now = minute * 60_000;
