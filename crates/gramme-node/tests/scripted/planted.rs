@@ -1,13 +1,13 @@
-//! A story that cannot fail proves nothing: with a fault planted, the story that is there to find it does. The
-//! fault is one for the whole process, so each runs in a process of its own.
+//! Checks that the scripted tests can fail: each planted fault must fail the test that is meant to find it. A fault is global to the
+//! process, so each runs in its own.
 
 use gramme_core::planted::{Bug, named, plant};
 use std::process::Command;
 
-/// The variable that names the fault to a process that is to run one story.
+/// The environment variable that names the fault for a child process.
 const PLANT: &str = "GRAMME_PLANT";
 
-/// Faults and stories that must fail with them.
+/// Faults, each with a test that must fail when it is planted.
 const FOUND_BY: &[(Bug, &str)] = &[
     (
         Bug::SilenceIgnored,
@@ -68,7 +68,7 @@ const FOUND_BY: &[(Bug, &str)] = &[
 const REFILLED: &str =
     "exchange::a_home_of_which_others_remember_more_begins_a_new_generation_and_is_refilled_by_all_of_them";
 
-/// Plants the fault that this process is to run with.
+/// Plants the fault that the environment names, if any.
 pub fn plant_what_is_asked_for() {
     plant(std::env::var(PLANT).ok().and_then(|name| named(&name)));
 }

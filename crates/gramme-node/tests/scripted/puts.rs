@@ -1,4 +1,4 @@
-//! What a coordinator does with a write, and what it says of it.
+//! Tests how a coordinator handles a write, and which outcome it reports.
 
 use crate::world::*;
 use gramme_core::bucket::Level;
@@ -101,7 +101,7 @@ fn a_coordinator_that_was_frozen_refuses_what_waited() {
     assert_eq!(story.heard().len(), 2, "a moment later writes are taken again");
 }
 
-/// On an overloaded machine a node refused new writes for seconds, because its loop came round slowly.
+/// Regression test: on an overloaded machine, a node refused new writes for seconds because its event loop ran slowly.
 #[test]
 fn a_coordinator_that_was_frozen_takes_at_once_what_was_sent_since() {
     let story = Story::at_home();
@@ -118,7 +118,7 @@ fn a_coordinator_that_was_frozen_takes_at_once_what_was_sent_since() {
     assert_eq!(story.heard().len(), 2, "it goes on to the other homes");
 }
 
-/// The same for what another node passes on: what comes after an answer was sent after the question.
+/// The same for forwarded writes: a message that follows a peer's reply must have been sent after the request.
 #[test]
 fn a_coordinator_that_was_frozen_takes_at_once_what_a_peer_has_sent_since() {
     let story = Story::at_home();
@@ -146,8 +146,8 @@ fn a_put_that_waited_for_the_disk_through_a_freeze_is_not_minted() {
     assert!(story.heard().is_empty(), "nobody hears of a late ghost");
 }
 
-/// A delete had waited in a paused node's socket. The node began it, and only then heard from a peer that it had been
-/// paused; a slow disk held its read until the node took writes again, and it went over newer values.
+/// Regression test: a delete waited in a paused node's socket. The node started it, and only then learned from a peer that it had been
+/// paused. A slow disk delayed its read until the node accepted writes again, and the delete replaced newer values.
 #[test]
 fn a_put_that_came_before_a_pause_was_noticed_is_refused_however_long_its_disk_read_takes() {
     let story = Story::at_home();
@@ -230,8 +230,8 @@ fn a_retry_adopts_what_its_first_attempt_left_at_another_home() {
     assert_eq!(put.done().dot, first.siblings()[0].dot);
 }
 
-/// A delete without a context was tried at another coordinator as well, and somebody has written after it. What this
-/// attempt reads is not what it was to delete.
+/// A delete without a context was also tried at another coordinator, and a later write followed it. This attempt reads that write, but must
+/// not delete it.
 #[test]
 fn a_delete_whose_other_attempt_was_overwritten_meanwhile_does_not_overwrite_what_came_after_it() {
     for retry in [false, true] {
@@ -250,7 +250,7 @@ fn a_delete_whose_other_attempt_was_overwritten_meanwhile_does_not_overwrite_wha
     }
 }
 
-/// The same while nobody has overwritten it: what was written beside it stays.
+/// The same when the first attempt has not been overwritten: a concurrent write stays.
 #[test]
 fn a_delete_whose_other_attempt_is_there_adopts_it_and_covers_nothing_more() {
     let story = Story::at_home();
@@ -294,7 +294,7 @@ fn metadata_beyond_its_limit_is_refused_and_breaks_nothing() {
     assert_eq!(failure.outcome, Outcome::NotApplied);
 }
 
-/// The home that answered a read fastest will most likely be the fastest for the write, too (the paper, 5).
+/// The home that replied fastest to a read will most likely be the fastest for the write too (the paper, 5).
 #[test]
 fn a_put_at_a_node_that_is_no_home_goes_to_the_home_that_answered_the_read() {
     for place in 0..3 {

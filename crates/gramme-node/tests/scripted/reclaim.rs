@@ -1,4 +1,4 @@
-//! How a deleted key goes once every home has seen the delete, and what cannot bring it back.
+//! Tests that a deleted key is reclaimed once every home has seen the delete, and that nothing resurrects it.
 
 use crate::world::*;
 use gramme_core::bucket::Level;
@@ -11,7 +11,7 @@ use gramme_node::request::{Get, Request, Status};
 use gramme_storage::EngineError;
 use gramme_wire::{Body, PeerReply, PeerRequest, Put, Reason};
 
-/// A key was written and deleted here, and both homes have it. Gives the record of the value and the delete's.
+/// Writes and deletes a key, with acknowledgements from both other homes. Returns the record after each step.
 fn deleted(story: &Story) -> (Record, Record) {
     let value = settled(story, put("k", "v", 1));
     let context = Some(Context::of(&value, None));
@@ -26,12 +26,12 @@ fn settled(story: &Story, put: Put) -> Record {
     record_in(&merges[0])
 }
 
-/// Some rounds in which the other homes say that they have seen the same.
+/// Runs some rounds in which the other homes report the same seen clock.
 fn everyone_agrees(story: &Story) {
     agree_for(story, 12);
 }
 
-/// So many rounds that a home also looks at partitions in which nothing was deleted.
+/// Runs enough rounds that a home also checks the partitions in which nothing was deleted.
 fn everyone_agrees_for_long(story: &Story) {
     agree_for(story, 6 * RECLAIM_QUIET_ROUNDS);
 }
@@ -74,11 +74,11 @@ fn a_delete_that_everyone_has_seen_goes_and_a_late_message_brings_nothing_back()
     assert!(frontier.covers_clock(&tombstone.clock), "and the answer says why there is nothing");
     assert_eq!((story.world.probed(Probe::Reclaimed), status(&story).tombstones), (1, 0));
 
-    // A message that was on its way since before the delete, or a hint of those days.
+    // A message that has been in flight since before the delete, or a hint that is as old.
     story.peer_says(story.others()[0], 78, 1_000_000, merge_of(&value, Frontier::none()));
     assert_eq!(held(&story).0, None);
     assert_eq!(story.world.probed(Probe::StaleIgnored), 1);
-    // What is new is taken from anyone.
+    // A new write is accepted from any node.
     story.peer_says(story.others()[0], 79, 1_000_000, merge_of(&foreign(99, 1, "new"), Frontier::none()));
     assert_eq!(held(&story).0.map(|record| values_of(&record)), Some(vec!["new".to_string()]));
 }
@@ -94,7 +94,7 @@ fn what_has_gone_stays_gone_over_a_restart() {
     assert_eq!(story.world.probed(Probe::StaleIgnored), 1);
 }
 
-/// The home forgot to look at such a row again, so its tombstone stayed on the disk for ever.
+/// Regression test: the home never retried such a row, so its tombstone stayed on the disk forever.
 #[test]
 fn a_delete_whose_row_could_not_be_read_for_a_while_goes_later() {
     let story = Story::at_home();
@@ -133,9 +133,8 @@ fn a_read_does_not_show_what_one_home_has_reclaimed_and_another_replica_still_ha
     assert!(!story.heard().iter().any(|said| word(&said.body) == "merge"), "nothing is repaired with it");
 }
 
-/// The value was deleted and the delete reclaimed, while a fallback out of everyone's reach still keeps the
-/// value as a hint. A client that reads there with a token is not shown it, even if the token is of a read
-/// that found nothing.
+/// A value was deleted and its tombstone reclaimed, while an unreachable fallback still has the value as a hint. A client that reads there
+/// with a token must not get the value, even if the token is from a read that found nothing.
 #[test]
 fn a_read_with_a_token_is_not_answered_by_fallbacks_that_may_keep_what_was_reclaimed() {
     let (value, tombstone) = deleted(&Story::at_home());
@@ -157,7 +156,7 @@ fn a_read_with_a_token_is_not_answered_by_fallbacks_that_may_keep_what_was_recla
         }
         let refused = get.failure();
         assert_eq!((refused.reason, refused.outcome), (Reason::Stale, Outcome::NotApplied));
-        // Nor beside a home, which knows that it was everywhere and has gone.
+        // Nor does it show when a home replies too, since that home's frontier proves that the value was reclaimed.
         story.world.unreachable.borrow_mut().remove(&homes[0]);
         let get = story.asks(Request::Get(Get { min, ..crate::world::get("k") }));
         for said in story.heard() {
@@ -168,8 +167,8 @@ fn a_read_with_a_token_is_not_answered_by_fallbacks_that_may_keep_what_was_recla
     }
 }
 
-/// Its context covers the value that the fallback showed. Where the key has been reclaimed a put with it is a new
-/// write and nothing else; what was written there meanwhile stays beside it.
+/// The put's context covers the value that the fallback returned. Where the key has been reclaimed, the put is simply a new write, and a
+/// value written meanwhile stays as its sibling.
 #[test]
 fn a_put_with_the_context_of_a_stale_read_neither_loses_nor_brings_back_anything() {
     let story = Story::at_home();
@@ -213,8 +212,8 @@ fn a_long_clock_that_everyone_has_seen_shrinks_with_the_next_write_and_reads_rep
     assert_eq!(story.world.disk.commits(), commits);
 }
 
-/// Every life that wrote in a partition has its entry in the frontier. Beyond what it may hold nothing breaks: an
-/// alarm rings from half of it on, writes and reads go on, and what was reclaimed stays so over a restart.
+/// The frontier has an entry for every incarnation that wrote to the partition. Exceeding its limit breaks nothing: an alarm is raised at
+/// half the limit, writes and reads continue, and reclaimed keys stay reclaimed after a restart.
 #[test]
 fn more_lives_than_a_frontier_names_refuse_nothing_and_ring_an_alarm() {
     let story = Story::at_home();

@@ -1,4 +1,4 @@
-//! A record of a backup on its way to its homes, and to those who take a silent home's place.
+//! Tests restoring a backup's record to its homes, or to the fallbacks of silent homes.
 
 use crate::world::*;
 use gramme_node::request::{Request, Response, Restore};

@@ -1,5 +1,5 @@
-//! How a node takes part in a change of the ring: by which layouts it writes and reads, whom it refuses, what a home
-//! that comes must get, and what a home that goes may drop. The test plays everyone else.
+//! Tests a node's part in a ring change: which layouts it uses for writes and reads, which requests it refuses, what a new home must fetch,
+//! and what a former home may drop. The test plays all other nodes.
 
 mod commits;
 mod lost;
@@ -25,12 +25,12 @@ const FIRST: Decree = Decree { lineage: 0, version: 1 };
 
 const SECOND: Decree = Decree { lineage: 0, version: 2 };
 
-/// The layout of every story: five members, three copies of one partition.
+/// The initial layout of every test: five members, and one partition with three replicas.
 fn first() -> Layout {
     Story::layout(3)
 }
 
-/// The layout in which the last home has handed its slot on: who goes, who comes.
+/// Returns the layout in which the last home has handed over its slot, with the leaving home and the new one.
 fn second() -> (Layout, NodeId, NodeId) {
     let first = first();
     let goes = first.homes(PARTITION)[2];
@@ -41,7 +41,7 @@ fn second() -> (Layout, NodeId, NodeId) {
     (next, goes, comes)
 }
 
-/// As if all members of the first had chosen it.
+/// Certifies a layout as if all members of the first had accepted it.
 fn chosen(layout: &Layout) -> Link {
     let accepted_by = first().members().iter().map(|member| member.id).collect();
     let ballot = Ballot { round: 1, node: NodeId(1), attempt: 1 };
@@ -60,7 +60,7 @@ fn tells(story: &Story, send: Vec<(Name, Entry)>) {
     story.peer_says(from, 0, 1_000_000, PeerRequest::Reconcile(entries));
 }
 
-/// Every other member says how far it has come.
+/// Gossips this progress for every other member.
 fn others_are(story: &Story, at: u64, progress: Progress) {
     let said = story.others().into_iter().map(|id| progress.entry(id, Stamp::from_ms(WALL_MS + at), 7));
     tells(story, said.collect());
@@ -73,13 +73,13 @@ fn ring(story: &Story) -> RingStatus {
     }
 }
 
-/// How far the node says that it has come.
+/// The progress that the node reports for itself.
 fn mine(story: &Story) -> Progress {
     let me = story.node.status().node;
     ring(story).progress.into_iter().find(|(id, _)| *id == me).map(|(_, progress)| progress).expect("itself")
 }
 
-/// A story whose node has adopted the second layout, and so have all others.
+/// Returns a node that has adopted the second layout, as have all others.
 fn changing(place: usize) -> Story {
     let story = Story::open(place, MemoryEngine::new(), DataState::Complete);
     tells(&story, vec![chosen(&second().0).entry()]);
@@ -91,7 +91,7 @@ fn changing(place: usize) -> Story {
     story
 }
 
-/// The same, and everyone reads by it.
+/// Like [`changing`], but all nodes also read from the second layout.
 fn changed(place: usize) -> Story {
     let story = changing(place);
     others_are(&story, 2, Progress { adopted: SECOND, filled: SECOND, ..Progress::at(FIRST) });
@@ -221,10 +221,10 @@ fn a_node_that_only_its_peers_know_to_be_removed_serves_nobody_until_most_take_i
     let story = Story::at_home();
     let try_put = |request| story.asks(write(Put { w: Some(Level::Count(1)), ..put("k", "v", request) }));
     story.happens(Event::Fact(Fact::Removed));
-    // One word against that of most members.
+    // A single report against the majority of members.
     try_put(1).done();
     story.lose(&story.others());
-    // Alone, and told nothing.
+    // Isolated, with no report of its removal.
     try_put(2).done();
     story.happens(Event::Fact(Fact::Removed));
     let failure = try_put(3).failure();

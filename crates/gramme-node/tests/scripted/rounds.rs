@@ -1,4 +1,4 @@
-//! Rules of rounds that the simulator's clients seldom or never see broken, because a second rule usually covers for them.
+//! Tests rules of rounds whose violation the simulator's clients rarely or never see, because a second rule usually masks it.
 
 use crate::world::*;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use gramme_wire::transact::{
 use gramme_wire::{Body, PeerRequest};
 use std::sync::Arc;
 
-/// A peer sends a message, and a millisecond passes. Returns everything that the node has sent since the last look.
+/// Delivers a peer's message, and lets a millisecond pass. Returns everything that the node has sent since the last check.
 fn exchange(story: &Story, from: NodeId, message: Transact) -> Vec<Said> {
     let request = PeerRequest::Transact { shard: 0, message: Box::new(message) };
     story.peer_says(from, story.world.now_ms(), 500_000, request);
@@ -42,7 +42,7 @@ fn wall_ms(story: &Story) -> u64 {
     WALL_MS + story.world.now_ms()
 }
 
-/// A round whose executor is a node that is no home.
+/// A round whose executor is not a home.
 fn round(story: &Story) -> Owner {
     Owner {
         age: Stamp::from_ms(WALL_MS),
@@ -52,7 +52,7 @@ fn round(story: &Story) -> Owner {
     }
 }
 
-/// That round locks the key `k`, for which the node must become the primary. The members accept its term with this clock.
+/// Makes that round lock `k`, for which the node must become the primary. The members accept its term with `clock`.
 fn lock_at_new_primary(story: &Story, clock: Stamp) -> Granted {
     granted_in(&request_lock(story, round(story), wanted(Read::Nothing, Latest::Unknown), clock)).unwrap()
 }

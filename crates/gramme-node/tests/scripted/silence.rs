@@ -1,4 +1,4 @@
-//! Peers that stand still: one bounded wait for the first who asks, and none for those who follow.
+//! Tests frozen peers: the first request waits for a bounded time, and later ones do not wait at all.
 
 use crate::world::*;
 use gramme_core::bucket::Level;
@@ -7,7 +7,7 @@ use gramme_node::Probe;
 use gramme_node::request::{Get, Health, Request};
 use gramme_wire::{Body, Expect, PeerReply, PeerRequest, Put};
 
-/// Everyone but this peer answers reads and writes; what it was asked stays open.
+/// Makes all peers except `frozen` reply to reads and writes.
 fn all_but(story: &Story, frozen: gramme_core::NodeId) {
     let record = foreign(77, 5, "v");
     for _ in 0..4 {
@@ -21,7 +21,7 @@ fn all_but(story: &Story, frozen: gramme_core::NodeId) {
     }
 }
 
-/// It neither answers nor pings back.
+/// Stops the peer from replying to pings.
 fn freeze(story: &Story, peer: gramme_core::NodeId) {
     story.world.frozen.borrow_mut().insert(peer);
 }
@@ -108,7 +108,7 @@ fn an_idle_peer_that_freezes_is_found_by_pings_and_found_again_when_it_is_back()
 fn a_home_that_is_only_slow_is_asked_before_any_fallback() {
     let story = Story::at_home();
     let slow = story.list[1];
-    // It leaves questions unanswered although it talks.
+    // It replies to pings, but not to requests.
     for n in 0..3 {
         story.asks(write(put("k", "v", n)));
         story.pass_ms(1_100);
@@ -137,12 +137,12 @@ fn a_forward_does_not_wait_for_a_frozen_home() {
     let again = story.heard();
     assert!(again.iter().any(|said| said.to != first[0].to), "another home is asked: {again:?}");
     assert!(put.is_open());
-    // Longer than this nobody waits, even if all stand still.
+    // No request waits longer than this, even if all homes are frozen.
     story.pass_ms(1_000 + FALLBACK_AFTER_MS_MAX);
     assert!(!put.is_open());
 }
 
-/// Of two clients at two nodes, one once asked another home, and both took the same item of a list.
+/// Regression test: two nodes sent their clients' conditional writes to different homes, and both popped the same list item.
 #[test]
 fn nodes_agree_who_decides_a_condition_while_a_home_is_silent_for_a_moment() {
     let story = Story::at_fallback();
@@ -164,7 +164,7 @@ fn nodes_agree_who_decides_a_condition_while_a_home_is_silent_for_a_moment() {
 #[test]
 fn homes_that_freeze_together_cost_a_forward_one_patience_together() {
     let story = Story::at_fallback();
-    // All talk until now, and then the first two stand still at once.
+    // All homes have been responsive so far. Now the first two freeze together.
     story.pass_ms(300);
     story.heard();
     (0..2).for_each(|home| freeze(&story, story.list[home]));
@@ -182,7 +182,7 @@ fn homes_that_freeze_together_cost_a_forward_one_patience_together() {
     };
     assert_eq!((one.request, one.retry, two.retry), (two.request, false, true));
     assert!(put.is_open());
-    // Should that one be gone too, this node takes the write itself, after a look for the attempts before it.
+    // If that one freezes too, this node coordinates the write itself, after checking for the earlier attempts.
     freeze(&story, story.list[2]);
     story.pass_ms(4 * FALLBACK_AFTER_MS_MAX);
     let words: Vec<&str> = story.heard_words().iter().map(|said| said.1).collect();

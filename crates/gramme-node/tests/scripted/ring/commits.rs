@@ -1,4 +1,4 @@
-//! How administrators change the ring through one node: they stage, plan and commit, and the node votes.
+//! Tests the admin commands that stage, plan and commit a ring change, and the node's Paxos votes.
 
 use super::*;
 use gramme_core::gossip::NodeFact;
@@ -44,7 +44,7 @@ fn a_member_votes_once_its_vote_is_durable_and_remembers_it() {
     }
 }
 
-/// An older vote may show where the engine has lost rows.
+/// An engine that has lost rows may return an older vote.
 #[test]
 fn a_member_whose_engine_has_lost_rows_does_not_vote() {
     let story = Story::at_home();
@@ -132,7 +132,7 @@ fn a_minority_commits_nothing_and_says_so() {
     assert_eq!(ring(&story).head.0, FIRST);
 }
 
-/// The other members agree to all that is proposed.
+/// Makes the other members accept every proposal.
 fn everybody_votes(story: &Story) {
     for _ in 0..10 {
         for said in story.heard() {
@@ -148,7 +148,7 @@ fn everybody_votes(story: &Story) {
     }
 }
 
-/// Its machine died for good while others still had to fetch what it has.
+/// Its machine died permanently while other nodes still had to fetch its data.
 #[test]
 fn a_removed_node_that_never_comes_back_is_given_up_without_a_plan() {
     let (_, goes, _) = second();

@@ -1,4 +1,4 @@
-//! What a home that comes must get, and what a home that goes may drop.
+//! Tests data movement: what a new home must fetch, and what a former home may drop.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn seen(n: u64) -> Seen {
     seen
 }
 
-/// Answers every question about what has ended, and every full pull with this one record, until there are no more.
+/// Replies to every survey, and to every full pull with `record`, for all peers but `except`. Returns the peers that were pulled from.
 fn fill(story: &Story, record: Option<&gramme_core::Record>, but: Option<NodeId>) -> Vec<NodeId> {
     let mut served = Vec::new();
     for _ in 0..40 {
@@ -110,7 +110,7 @@ fn a_source_that_has_not_heard_of_the_layout_lets_nobody_pull() {
     assert!(matches!(answer(&story), Some(Body::Reply(PeerReply::Pull(_)))));
 }
 
-/// The node that goes, with one record, after everyone reads by the second layout.
+/// Returns the leaving home, with one record, once all nodes read from the second layout.
 fn left() -> Story {
     let (_, goes, _) = second();
     let story = Story::open(place_of(goes), MemoryEngine::new(), DataState::Complete);
@@ -135,7 +135,7 @@ fn left() -> Story {
     story
 }
 
-/// Offers of what was left, until every home has answered like this or the time is over.
+/// Replies to the former home's offers with `covered` for `ms`. Returns the homes that got one.
 fn offers(story: &Story, ms: u64, covered: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let mut asked = Vec::new();
     for _ in 0..ms / 100 {

@@ -1,11 +1,11 @@
-//! Users, and the order that lets the cluster know any: older releases could not read their entries.
+//! Tests that users are gossiped only after `gramme cluster upgrade`, because older releases cannot read their entries.
 
 use super::*;
 use gramme_core::gossip::NodeFact;
 use gramme_core::gossip::level::{LEVEL, features_of};
 use gramme_core::gossip::user::{Grant, Right, Scope, User};
 
-/// Every other member says which release it runs.
+/// Gossips this release for every other member.
 fn others_run(story: &Story, at: u64, release: &str, features: u64) {
     let fact = |id: NodeId| NodeFact {
         name: format!("n{}", id.0),
@@ -34,7 +34,7 @@ fn reader() -> Request {
     Request::SetUser("ada".into(), Some(Box::new(User { grants, ..User::default() })))
 }
 
-/// The names of all entries that the node has sent since the test last looked.
+/// The names of all gossip entries that the node has sent since the last call.
 fn sent(story: &Story) -> Vec<Name> {
     let names = |(_, step)| match step {
         Reconcile::Entries(difference) => difference.send.into_iter().map(|(name, _)| name).collect(),
