@@ -1,4 +1,4 @@
-//! A command over keys whose arguments are checked, and which is ready to run on a draft.
+//! A parsed key command, ready to run on a draft.
 
 use crate::events::Rule;
 use crate::table::{Entry, Run};
@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub struct KeyCommand {
-    /// In the order of the arguments. `None` stands for an argument that cannot be a key: it has no value, and nothing is written to it.
+    /// In argument order. `None` stands for an argument that is not a valid key: it has no value, and writes to it are dropped.
     pub(crate) keys: Rc<[Option<Key>]>,
     pub action: Action,
     /// Whether the command works only with strings.
@@ -26,40 +26,40 @@ pub enum Access {
     Delete,
 }
 
-/// What a command wants to know of its keys before it runs.
+/// How much of its keys a command must read before it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Looks {
-    /// Nothing: it writes whatever the keys hold.
+    /// Nothing: it writes regardless of the current values.
     Nothing,
-    /// Whether they have values. Without locks it first runs as if they had none, which saves a read.
+    /// Whether they exist. Without locks it first runs on the assumption that they do not, which saves a read.
     Hopes,
     Presence,
     Values,
-    /// Whatever it finds out while it runs, perhaps of keys that it has not named. So does a script.
+    /// Whatever it discovers as it runs, possibly including undeclared keys. Scripts work this way.
     Anything,
 }
 
-/// What a command does with its keys, once its other arguments are checked.
+/// What a command does with its keys, once its other arguments are parsed.
 pub enum Action {
     /// Reads the only key.
     Get,
-    /// Sets the only key, whatever it holds.
+    /// Sets the only key unconditionally.
     Set(Bytes, Expiry),
-    /// Adds to the number under the only key.
+    /// Adds to the counter at the only key.
     Add(i64),
-    /// The same as another action. If its answer is null, the client waits for so long, or for ever.
+    /// The blocking form of another action. If its reply is null, the client waits until the timeout, or forever if there is none.
     Wait(Option<Duration>, Box<Action>),
-    /// Whatever a function does with a draft of the keys.
+    /// Runs a closure on the draft.
     Run { looks: Looks, access: Access, run: Box<dyn Fn(&mut Draft<'_>) -> Reply> },
 }
 
 impl Action {
-    /// Makes the action of a command that only looks at values.
+    /// Creates the action of a read-only command.
     pub(crate) fn look(run: impl Fn(&mut Draft<'_>) -> Reply + 'static) -> Action {
         Action::Run { looks: Looks::Values, access: Access::Read, run: Box::new(run) }
     }
 
-    /// Makes the action of a command that changes keys, and looks at their values first.
+    /// Creates the action of a read-modify-write command.
     pub(crate) fn change(run: impl Fn(&mut Draft<'_>) -> Reply + 'static) -> Action {
         Action::Run { looks: Looks::Values, access: Access::Write, run: Box::new(run) }
     }
@@ -102,8 +102,8 @@ impl KeyCommand {
         KeyCommand { keys, action, wants_strings: false, events: Rule::Silent }
     }
 
-    /// Reads a command whose number of arguments is right. Returns `None` for a script, and for a command that is not about keys. The
-    /// error is the reply for the client.
+    /// Parses a command whose arity has been checked. Returns `None` for scripts and for commands without keys. The error is the reply for
+    /// the client.
     pub fn parse(entry: &Entry, bucket: &str, args: &[Bytes]) -> Option<Result<KeyCommand, Reply>> {
         let (Run::Keys(parse) | Run::Strings(parse)) = entry.run else { return None };
         let key = |arg: &Bytes| match Key::new(bucket, arg) {

@@ -1,4 +1,4 @@
-//! The value that a key shows to a client who wants one value, and how long values live.
+//! The single value that a Redis client sees for a key, and when it expires.
 
 use bytes::Bytes;
 use gramme_core::bucket::Mode;
@@ -6,21 +6,21 @@ use gramme_core::collection::{Kind, elements_of};
 use gramme_core::record::Content;
 use gramme_core::{Record, Sibling, View};
 
-/// The present value of a key, if it has one. Of several siblings it is the one written last.
+/// A key's current value, if it has one. Among several siblings, the last write wins.
 #[derive(Clone, Copy)]
 pub struct Current<'r> {
     sibling: Option<&'r Sibling>,
-    /// The time of the view, in milliseconds since 1970. It decides whether the value has expired.
+    /// The time of the view, in Unix milliseconds, which decides whether the value has expired.
     pub now_ms: u64,
 }
 
 impl<'r> Current<'r> {
-    /// Makes the view of a key that holds this sibling. With a tombstone or an expired value the key counts as empty.
+    /// Creates the view of a key with this sibling. A tombstone or an expired value counts as missing.
     pub fn new(sibling: Option<&'r Sibling>, now_ms: u64) -> Current<'r> {
         Current { sibling: sibling.filter(|it| it.is_live(now_ms)), now_ms }
     }
 
-    /// Makes the view of a record at this time. [`Record::show`] must have merged its siblings.
+    /// Creates the view of a record at `now_ms`. [`Record::show`] must have merged its siblings.
     pub fn from_record(record: &'r Record, mode: Mode, now_ms: u64) -> Current<'r> {
         let shown = match record.view(mode, now_ms) {
             View::Missing | View::Deleted => None,
@@ -35,7 +35,7 @@ impl<'r> Current<'r> {
         self.sibling.and_then(|sibling| sibling.live_value(self.now_ms))
     }
 
-    /// Returns the kind of the collection under the key.
+    /// Returns the collection's type, if the value is a collection.
     pub fn kind(&self) -> Option<Kind> {
         self.sibling.and_then(elements_of).map(|elements| elements.kind())
     }
@@ -50,7 +50,7 @@ impl<'r> Current<'r> {
         self.value().map_or(&[], |value| value)
     }
 
-    /// Returns when the value expires. Without a value, that is what the bucket says of a new one.
+    /// Returns when the value expires. For a missing key, that is the bucket's default.
     pub fn expiry(&self) -> Expiry {
         match self.sibling {
             None => Expiry::ByBucket,
@@ -64,9 +64,9 @@ impl<'r> Current<'r> {
 pub enum Expiry {
     ByBucket,
     Never,
-    /// After so many milliseconds.
+    /// After this many milliseconds.
     After(u64),
-    /// At this time, in milliseconds since 1970.
+    /// At this time, in Unix milliseconds.
     At(u64),
 }
 
@@ -79,7 +79,7 @@ impl Expiry {
         }
     }
 
-    /// Returns the time to live of a value that is written at `now_ms`, as [`gramme_wire::Put`] has it.
+    /// Returns the TTL of a value written at `now_ms`, in the form that [`gramme_wire::Put`] uses.
     pub fn ttl_ms(self, now_ms: u64) -> Option<u64> {
         match self {
             Expiry::ByBucket => None,
@@ -89,7 +89,7 @@ impl Expiry {
         }
     }
 
-    /// Returns the time when a value expires that is written at `now_ms`; `None` means never.
+    /// Returns when a value written at `now_ms` expires; `None` means never.
     pub fn at(self, now_ms: u64) -> Option<u64> {
         match self {
             Expiry::ByBucket | Expiry::Never => None,

@@ -1,5 +1,4 @@
-//! Damaged Redis commands, as far as each can be checked without a node: its arguments, and what it would make of the
-//! value that a key holds.
+//! Fuzzes Redis commands as far as that is possible without a node: parsing their arguments, and running them on a draft.
 
 use crate::draft::tests::{Found, draft};
 use crate::glob::{self, Pattern};
@@ -11,13 +10,13 @@ use gramme_wire::resp::Parser;
 
 const NOW_MS: u64 = 1_760_000_000_500;
 
-/// Samples whose reader may not allocate much more than they have bytes.
+/// Samples whose parser must not allocate much more than the input's size.
 fn samples<'a>(valid: &'a [Vec<u8>], words: &'a [&'a [u8]]) -> Samples<'a> {
     let allocated = |work: &mut dyn FnMut()| allocation_counter::measure(work).bytes_total;
     Samples { words, allocated, ..Samples::of(valid) }
 }
 
-/// Whether the arguments of a command are sound. If so, looks at what it makes of empty keys and of numbers.
+/// Whether a command's arguments are valid. If so, also runs it on missing keys and on integers, and checks the changes.
 fn is_sound(args: &[Bytes]) -> bool {
     let Some(entry) = table::find(&args[0]).filter(|entry| entry.takes(args.len())) else { return false };
     let Some(Ok(command)) = KeyCommand::parse(entry, "default", args) else { return false };
@@ -73,7 +72,7 @@ fn damaged_commands() {
         is_taken
     };
     samples(&valid, &words).damage(has_sound);
-    // This one may ask for a value of any size that a bucket takes.
+    // No allocation limit here: SETRANGE may create a value of any size that the bucket allows.
     Samples { words: &words, ..Samples::of(&[b"SETRANGE k 5 abc\r\n".to_vec()]) }.damage(has_sound);
 }
 

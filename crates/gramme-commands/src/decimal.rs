@@ -1,20 +1,20 @@
-//! Numbers with fractions that are added digit by digit, since 0.1 and 0.2 are no binary fractions.
+//! Decimal arithmetic for adding floats, since 0.1 and 0.2 have no exact binary form.
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::iter::repeat_n;
 
-/// A number with as many places behind the point as Redis prints.
+/// A number with as many decimal places as Redis prints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Decimal {
     is_infinite: bool,
     is_negative: bool,
-    /// From the highest to the lowest. The last [`PLACES`] are behind the point.
+    /// Most significant first. The last [`PLACES`] are the fraction.
     digits: Vec<u8>,
 }
 
 impl Decimal {
-    /// Reads a number as Redis does: with a point, with an exponent, as `inf`, or in hexadecimal digits.
+    /// Parses a number as Redis does: with a decimal point, with an exponent, as `inf`, or in hexadecimal.
     pub(crate) fn read(text: &[u8]) -> Option<Decimal> {
         let text = std::str::from_utf8(text).ok().filter(|text| text.len() < TEXT_BYTES_MAX)?;
         let text = text.to_ascii_lowercase();
@@ -61,7 +61,7 @@ impl Decimal {
     }
 }
 
-/// Returns the digits of a number times a power of ten; `None` if it is no number, or one that Redis cannot hold.
+/// Returns the digits of `number` times 10^`exponent`; `None` if it is not a number, or is out of Redis's range.
 fn digits_of(number: &str, exponent: i32) -> Option<Vec<u8>> {
     let (whole, rest) = number.split_once('.').unwrap_or((number, ""));
     let digits = [whole, rest].concat();
@@ -70,7 +70,7 @@ fn digits_of(number: &str, exponent: i32) -> Option<Vec<u8>> {
     }
     let zeros = digits.bytes().take_while(|&digit| digit == b'0').count();
     let digits: Vec<u8> = digits.bytes().skip(zeros).map(|digit| digit - b'0').collect();
-    // How many digits stand before the point; with a negative number, how many zeros behind it.
+    // The number of digits before the point or, if negative, of zeros after it.
     let before = whole.len() as i64 - zeros as i64 + i64::from(exponent);
     if digits.is_empty() {
         return Some(digits);
@@ -101,10 +101,10 @@ impl fmt::Display for Decimal {
     }
 }
 
-/// What Redis says of a sum that is infinite.
+/// Redis's error for an infinite sum.
 pub(crate) const INFINITE: &str = "increment would produce NaN or Infinity";
 const PLACES: usize = 17;
-/// Redis reads shorter texts, and numbers within these powers of ten.
+/// Redis accepts only shorter texts, and numbers within these powers of ten.
 const TEXT_BYTES_MAX: usize = 5 * 1024;
 const EXPONENTS: std::ops::RangeInclusive<i64> = -4950..=4932;
 

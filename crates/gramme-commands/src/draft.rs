@@ -1,5 +1,5 @@
-//! A draft of what keys hold while commands run over them, one after another: what was read, and what earlier commands have made
-//! of it. Nothing is stored here.
+//! The draft: a private working copy of keys, on which commands run one after another. It holds the values that were read, and the changes
+//! made so far. Nothing is stored from here.
 
 mod budget;
 mod change;
@@ -26,29 +26,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use undo::Checkpoint;
 
-/// Where a draft gets what keys hold. It asks for each key once.
+/// Where a draft loads values from. It loads each key once.
 pub trait Source {
-    /// Returns the value that a key shows, or `Some(None)` if it has none. `None` means that the key must be read first: the
-    /// commands then run to their end all the same, and must run again.
+    /// Returns a key's value, or `Some(None)` if it has none. `None` means that the key has not been read yet: the commands still run to
+    /// the end, but must then rerun.
     fn load(&mut self, key: &Key) -> Option<Option<Sibling>>;
 
-    /// Whether a key for which `load` has returned `None` will be read. Otherwise it cannot be read, and a script ends at once.
+    /// Whether a key for which `load` returned `None` will be read later. If not, it is unreadable, and a script aborts immediately.
     fn reads_later(&self) -> bool {
         true
     }
 
-    /// Returns how many clients would get a message of this channel; `None` if scripts cannot publish.
+    /// Returns how many clients would receive a message on this channel; `None` if scripts cannot publish.
     fn subscribers(&mut self, _subject: Subject, _channel: &Bytes) -> Option<u64> {
         None
     }
 }
 
-/// What a command needs before its reply counts.
+/// Why a command's reply is not final yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Interrupt {
-    /// A script has called a command that only a door can answer, such as SCAN. This is the encoded query.
+    /// A script has called a command that only a door can serve, such as SCAN. Holds the encoded query.
     NeedsQuery(Bytes),
-    /// A script has used up its time or its visits. Unless it can run again with more, its reply stands.
+    /// A script has reached its limit on time or visits. Its reply is final unless it can rerun with higher limits.
     ScriptLimit,
 }
 
@@ -57,9 +57,9 @@ pub(crate) type Published = (Subject, Bytes, Bytes);
 
 pub struct Draft<'s> {
     source: &'s mut dyn Source,
-    /// What the keys held before the commands.
+    /// The keys' values before the commands.
     found: BTreeMap<Key, Option<Sibling>>,
-    /// The keys that the source lacked.
+    /// The keys that the source has not read yet.
     lacking: BTreeSet<Key>,
     changes: BTreeMap<Key, Change>,
     /// What scripts have published.
@@ -73,11 +73,11 @@ pub struct Draft<'s> {
     pub query_replies: Vec<(Bytes, Reply)>,
     /// Whether the user of a script may publish.
     pub(crate) may_publish: bool,
-    /// The time to live that the bucket gives to new values.
+    /// The bucket's default TTL for new values.
     pub ttl_ms: u64,
-    /// The level of formats that commands may write.
+    /// The newest format level that commands may write.
     pub(crate) level: u32,
-    /// The keys of the running command, and whether it looks at them.
+    /// The keys of the running command, and whether it reads them.
     keys: Rc<[Option<Key>]>,
     looks: bool,
     /// Whether a script has called the running command, which may then depend on all earlier replies.
@@ -117,8 +117,8 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// Runs a command. A key that it names and that the source lacks counts as empty. With the same seed and the same values, the
-    /// command makes the same random choices.
+    /// Runs a command. A declared key that the source lacks counts as missing. Given the same seed and values, the command makes the same
+    /// random choices.
     pub fn run(&mut self, command: &KeyCommand, seed: u64) -> Reply {
         (self.keys, self.looks) = (command.keys.clone(), command.looks() != Looks::Nothing);
         self.ran += 1;
@@ -143,7 +143,7 @@ impl<'s> Draft<'s> {
         Some(reply)
     }
 
-    /// Gets a key from the source, unless the draft knows it. Returns whether it knows the key then.
+    /// Loads a key from the source, unless the draft already has it. Returns whether the draft has it now.
     pub fn load(&mut self, key: &Key) -> bool {
         if self.changes.contains_key(key) || self.found.contains_key(key) {
             return true;
@@ -164,18 +164,18 @@ impl<'s> Draft<'s> {
         self.source.reads_later()
     }
 
-    /// Returns the value that a key shows now, without running a command.
+    /// Returns a key's current value, without running a command.
     pub(crate) fn peek(&mut self, key: &Key) -> Option<&Sibling> {
         self.load(key);
         self.value_of(Some(key)).sibling()
     }
 
-    /// Returns what the commands have made of a key, if they have changed it.
+    /// Returns the pending change of a key, if any.
     pub(crate) fn change_of(&self, key: &Key) -> Option<&Change> {
         self.changes.get(key)
     }
 
-    /// Keeps a script's message until its writes are stored. Returns the number of subscribers; `None` if scripts cannot publish.
+    /// Buffers a script's message until its writes are stored. Returns the number of subscribers; `None` if scripts cannot publish.
     pub(crate) fn publish(&mut self, subject: Subject, channel: &Bytes, message: &Bytes) -> Option<u64> {
         let subscribers = self.source.subscribers(subject, channel)?;
         self.charge_message(channel.len() + message.len());
@@ -201,7 +201,7 @@ impl<'s> Draft<'s> {
         self.interrupt.get_or_insert(why);
     }
 
-    /// Returns what the last command needs before its reply counts, if anything.
+    /// Takes the reason why the last command's reply is not final, if there is one.
     pub fn take_interrupt(&mut self) -> Option<Interrupt> {
         self.interrupt.take()
     }
@@ -211,7 +211,7 @@ impl<'s> Draft<'s> {
         self.changes.iter().map(|(key, change)| (key, change.sibling.is_live(self.now_ms)))
     }
 
-    /// Returns the time at which the commands run, in milliseconds since 1970.
+    /// Returns the time at which the commands run, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms
     }
@@ -228,7 +228,7 @@ impl<'s> Draft<'s> {
     }
 }
 
-/// Returns the seed of the command at this position among those that share a seed.
+/// Derives the seed for the command at `position` from its run's seed.
 pub fn seed_of(shared: u64, position: usize) -> u64 {
     shared ^ (position as u64).wrapping_mul(0xd6e8_feb8_6659_fd93)
 }

@@ -1,7 +1,7 @@
 //! Limits the work and the memory of commands that run on a draft.
 //!
-//! A short command can ask for a huge amount of both, for example by naming one large key many times. So commands charge their budget
-//! before they do the work. Once it is exceeded the draft is discarded, and the client gets an error in place of the replies.
+//! A short command can demand a huge amount of both, for example by naming one large key many times. So commands charge their budget before
+//! they do the work. Once it is exceeded, the draft is discarded and the client gets an error instead of the replies.
 
 use super::{Change, Draft};
 use gramme_core::collection::{Edit, Elements, To};
@@ -22,7 +22,7 @@ pub struct Budget {
     visits: Cell<usize>,
     /// The size of the replies of earlier commands.
     replied: Cell<usize>,
-    /// The size of what the running command has gathered for its reply.
+    /// The size of the running command's reply so far.
     gathered: Cell<usize>,
     exceeded: Cell<Option<Exceeded>>,
 }
@@ -51,8 +51,8 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Returns the budget of commands whose transaction has replies of this size already. `buffer_bytes_max` limits replies and writes
-    /// further at a node with little memory.
+    /// Returns the budget for commands whose transaction already has `replied` bytes of replies. `buffer_bytes_max` further limits replies
+    /// and writes on a node with little memory.
     pub fn new(buffer_bytes_max: usize, replied: usize) -> Budget {
         Budget {
             reply_bytes_max: buffer_bytes_max.min(REPLY_BYTES_MAX),
@@ -76,12 +76,12 @@ impl Budget {
         self.reply_bytes_max
     }
 
-    /// Returns how many visits one pass over a collection counts for.
+    /// Returns the cost, in visits, of one pass over a collection.
     pub(crate) fn cost(elements: &Elements) -> usize {
         elements.len() + elements.bytes() as usize / VISIT_BYTES
     }
 
-    /// Charges for visiting so many elements.
+    /// Charges for visiting this many elements.
     pub(crate) fn visit(&self, elements: usize) -> Result<(), Exceeded> {
         self.visits.set(self.visits.get().saturating_add(elements));
         self.require(self.visits.get() <= self.visits_max, Exceeded::Visits(self.visits_max))
@@ -104,7 +104,7 @@ impl Budget {
         self.require(fits, Exceeded::ReplyBytes(self.reply_bytes_max))
     }
 
-    /// Ends a command whose whole reply has this size.
+    /// Ends a command whose complete reply has this size.
     pub(crate) fn finish_command(&self, reply_bytes: usize) {
         self.visits.set(0);
         self.gathered.set(0);
@@ -162,7 +162,7 @@ impl fmt::Display for Exceeded {
     }
 }
 
-/// The size of the writes that wait in a draft.
+/// The size of a draft's pending writes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Pending {
     bytes: usize,
@@ -186,14 +186,14 @@ impl Draft<'_> {
         self.charge(edits.iter().map(bytes).sum(), edits.len())
     }
 
-    /// Charges for the copy of a collection. It shares the bytes of its elements with the original.
+    /// Charges for copying a collection. The copy shares its elements' bytes with the original.
     pub(super) fn charge_copy(&mut self, content: &Content) {
         if let Content::Elements(elements) = content {
             _ = self.charge(0, Budget::cost(elements));
         }
     }
 
-    /// Accounts for a change of a key that takes the place of another.
+    /// Accounts for a key's change that replaces an earlier one.
     pub(super) fn charge_replacement(&mut self, old: Option<&Change>, new_bytes: usize) {
         // The old change may have been charged to another client.
         self.pending.bytes = self.pending.bytes.saturating_sub(old.map_or(0, Change::value_bytes));

@@ -1,4 +1,4 @@
-//! What commands have made of one key.
+//! The combined change that commands have made to one key.
 
 use bytes::Bytes;
 use gramme_core::collection::{Edit, Edits, To};
@@ -9,34 +9,34 @@ use gramme_wire::{Op, Put, Reason};
 /// The new content of a key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// Only content, time to live, content type and metadata count. The time to live begins at the stamp.
+    /// Only the content, TTL, content type and metadata matter. The TTL counts from the stamp.
     pub sibling: Sibling,
-    /// Whether the bucket decides how long the value lives.
+    /// Whether the bucket's default TTL applies.
     pub by_bucket: bool,
     pub over: Over,
-    /// Set if the commands only add to a number, and perhaps change its time to live.
+    /// Set if the commands only add to a counter, and perhaps change its TTL.
     pub sum: Option<Sum>,
     /// Set if the commands have changed elements of a collection.
     pub edits: Option<(Edits, Expires)>,
 }
 
-/// Whether commands have changed the time to live of a collection.
+/// Whether commands have changed a collection's TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expires {
     AsBefore,
     Changed,
 }
 
-/// What commands have added to a number.
+/// What commands have added to a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sum {
     pub by: i64,
-    /// Whether they have also changed its time to live.
+    /// Whether they have also changed its TTL.
     pub expires: bool,
 }
 
 impl Change {
-    /// Checks the change against the largest value of its bucket and the limits of collections. Removing elements is always allowed.
+    /// Checks the change against the bucket's value size limit and the limits on collections. Removing elements is always allowed.
     pub fn check_size(&self, max: u64) -> Result<(), Reason> {
         let check = |bytes: usize| match bytes as u64 {
             bytes if bytes > max => Err(Reason::ValueTooLarge { bytes, max }),
@@ -58,7 +58,7 @@ impl Change {
         }
     }
 
-    /// Whether the key needs more room afterwards than for this value.
+    /// Whether the new value is larger than `before`.
     pub(crate) fn grows(&self, before: Option<&Sibling>) -> bool {
         let bytes = |sibling: &Sibling| match &sibling.content {
             Content::Tombstone => None,
@@ -92,7 +92,7 @@ impl Change {
         }
     }
 
-    /// Whether this writes a sum or a collection, which older releases cannot read.
+    /// Whether this writes a counter or a collection, which older releases cannot read.
     pub fn needs_numbers(&self) -> bool {
         self.sum.is_some() || self.edits.is_some()
     }
@@ -105,26 +105,25 @@ impl Change {
     }
 }
 
-/// What a change replaces. Without locks it is the precondition of the write.
+/// What a change replaces. Without locks, this is the precondition of the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Over {
-    /// Whatever the key holds.
+    /// Any value.
     Anything,
-    /// What was read. What others write meanwhile stays.
+    /// The value that was read. Concurrent writes survive.
     Found,
-    /// What was read, if the key has not changed since. Otherwise the commands run again.
+    /// The value that was read, if the key has not changed since. Otherwise the commands rerun.
     Unchanged,
     /// The elements that the change names, if they have not changed since, and the first is still at this index. Otherwise the commands
-    /// run again.
+    /// rerun.
     Elements(Option<i64>),
-    /// The value with this stamp by itself, with another time to live. The stamp stays. So if others write the key
-    /// meanwhile, their value is newer, and readers see it.
+    /// Changes only the TTL of the value with this stamp. The stamp stays the same, so a concurrent write is newer, and wins.
     Same(Stamp),
-    /// Like `Unchanged`, for a HyperLogLog that has all registers of what was read. It merges with what others have added.
+    /// Like `Unchanged`, for a HyperLogLog that includes all registers that were read. It merges with concurrent additions.
     Registers,
 }
 
-/// Makes the new content of a key.
+/// Creates the sibling for a key's new content.
 pub fn new_sibling(content: Content, now_ms: u64, ttl_ms: u64) -> Sibling {
     Sibling {
         dot: Dot::default(),

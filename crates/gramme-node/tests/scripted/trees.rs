@@ -1,5 +1,5 @@
-//! Hash trees and audits: what a home does when another holds something else than it does. The test is the other
-//! home, with records and a tree of its own.
+//! Tests Merkle trees and audits: what a home does when another's records differ from its own. The test plays the other home, with its own
+//! records and tree.
 
 use crate::world::*;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 struct Other {
     id: NodeId,
     records: BTreeMap<Key, Record>,
-    /// What it was asked, in one word each.
+    /// The kinds of the messages that it has received.
     asked: Vec<&'static str>,
 }
 
@@ -64,7 +64,7 @@ impl Other {
         })
     }
 
-    /// Answers whatever it is asked until the node has nothing more to ask.
+    /// Sends its roots, and replies to the node's requests until the audit is over.
     fn converse(&mut self, story: &Story) {
         story.peer_says(self.id, 1, 0, self.roots());
         for _ in 0..200 {
@@ -79,7 +79,7 @@ impl Other {
     }
 }
 
-/// The node is the least of the key's homes: it is the one that asks. With it the other home that the test plays.
+/// Opens the home with the lowest id, which is the one that leads an audit. Also returns the id of the home that the test plays.
 fn least_home(records: &[(&str, Record)]) -> (Story, NodeId) {
     let list = Story::at_home().list;
     let least = (0..3).min_by_key(|&place| list[place]).unwrap();
@@ -146,7 +146,7 @@ fn what_was_only_on_its_way_is_no_difference() {
         let answer = other.answer(&said.body).unwrap();
         story.answers(&said, answer);
     }
-    // It arrives there while the node pauses.
+    // The record arrives at the other home while the node pauses.
     other.records.insert(key("b"), late);
     other.converse(&story);
     assert!(!other.asked.contains(&"keys"), "{:?}", other.asked);
@@ -169,7 +169,7 @@ fn a_difference_that_no_clock_shows_is_made_the_same() {
     assert_eq!(held(&story, other.id, "k").siblings(), once.siblings());
 }
 
-/// An audit of two homes alone would carry the second sibling on to a home that did not have it.
+/// An audit between only two homes would spread the overwritten sibling to a home that did not have it.
 #[test]
 fn what_a_third_home_knows_to_be_gone_is_not_taught_by_the_second() {
     let overwritten = foreign(77, 1, "overwritten");

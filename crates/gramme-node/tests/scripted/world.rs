@@ -1,5 +1,5 @@
-//! A world in which the test is everyone else: it owns the clock and the disk's moods, hears what the node
-//! says and answers for its peers. Tasks run only when they were woken, so a lost wake-up shows as a hang.
+//! The harness for scripted tests. The test controls the clock and the disk's faults, captures the node's messages, and replies for its
+//! peers. Tasks run only when woken, so a lost wake-up shows as a hang.
 
 mod disk;
 mod runtime;
@@ -28,23 +28,23 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::task::{Context as Cx, Poll, Wake, Waker};
 
-/// All keys lie in the one partition of these stories.
+/// The only partition in these tests.
 pub const PARTITION: PartitionId = PartitionId(0);
 
-/// The wall clock where a story's own clock would be zero.
+/// The wall-clock time at which the test's monotonic clock is zero.
 pub const WALL_MS: u64 = 1_000_000;
 
-/// A node under test, alone with the test.
+/// A node under test, and its scripted environment.
 pub struct Story {
     pub world: Rc<World>,
     pub node: Node,
     /// The preference list: the homes, then the fallbacks.
     pub list: Vec<NodeId>,
-    /// How many homes there are.
+    /// The replication factor N.
     pub copies: usize,
 }
 
-/// Something the node said to a peer.
+/// A message that the node has sent to a peer.
 #[derive(Clone, Debug)]
 pub struct Said {
     pub to: NodeId,
@@ -52,7 +52,7 @@ pub struct Said {
     pub body: Body,
 }
 
-/// What a call will come to.
+/// The eventual response to a call.
 pub struct Pending(Rc<RefCell<Option<Response>>>);
 
 impl Story {
@@ -61,7 +61,7 @@ impl Story {
         Story::open(0, MemoryEngine::new(), DataState::Complete)
     }
 
-    /// The node is the key's second home. It throws other dice than the first, so that the two have different incarnations.
+    /// The node is the key's second home. Its random seed differs from the first's, so that their incarnations differ.
     pub fn at_second_home() -> Story {
         Story::live(1, MemoryEngine::new(), DataState::Complete, 1 << 40)
     }
@@ -76,24 +76,24 @@ impl Story {
         Story::live_on(1, 0, MemoryEngine::new(), DataState::Complete, 1, false)
     }
 
-    /// The node has this place in the preference list, this disk, and a data directory in this state.
+    /// Opens the node at this position in the preference list, with this disk and this state of its data directory.
     pub fn open(place: usize, memory: MemoryEngine, directory: DataState) -> Story {
         Story::live(place, memory, directory, 1)
     }
 
-    /// The node of another story after a restart: the same disk, other dice.
+    /// Restarts another harness's node on the same disk, with a new random seed.
     pub fn reopened(before: &Story, memory: MemoryEngine) -> Story {
         let me = before.node.status().node;
         let place = before.list.iter().position(|&id| id == me).expect("it is a member");
         Story::live_on(before.copies, place, memory, DataState::Complete, before.world.dice.get(), false)
     }
 
-    /// The same on a disk that has no room.
+    /// Like [`Self::reopened`], on a full disk.
     pub fn reopened_full(before: &Story, memory: MemoryEngine) -> Story {
         Story::live_on(3, 0, memory, DataState::Complete, before.world.dice.get(), true)
     }
 
-    /// The same node after a restart: what it had at hand is on the disk alone.
+    /// Restarts the node, which empties its cache.
     pub fn with_a_cold_cache(self) -> Story {
         Story::reopened(&self, self.world.disk.memory.clone())
     }
@@ -102,7 +102,7 @@ impl Story {
         Story::live_on(3, place, memory, directory, dice, false)
     }
 
-    /// At home, and no peer has yet said what it remembers of the node.
+    /// Opens the first home before any peer has reported what it remembers of the node.
     pub fn unasked(memory: MemoryEngine) -> Story {
         let story = Story::starting(3, 0, memory, DataState::Complete, 1, false);
         story.heard();
@@ -123,7 +123,7 @@ impl Story {
         story
     }
 
-    /// Five members, so many copies of one partition.
+    /// Five members, and one partition with `copies` replicas.
     pub fn layout(copies: usize) -> Layout {
         let members = (1..=5).map(|id| Member {
             id: NodeId(id),
@@ -170,7 +170,7 @@ impl Story {
         let slot = opened.clone();
         world.spawn(Box::pin(async move { *slot.borrow_mut() = Some(Node::open(env, options).await) }));
         world.run();
-        let node = opened.borrow_mut().take().expect("it opens at once").expect("the disk is sound");
+        let node = opened.borrow_mut().take().expect("it opens at once").expect("the disk is healthy");
         world.spawn(Box::pin(node.clone().run()));
         let story = Story { world, node, list, copies };
         for peer in story.others() {
@@ -179,7 +179,7 @@ impl Story {
         story
     }
 
-    /// Every peer that was told what the node has seen has seen the same, and remembers nothing else of it.
+    /// Replies to all digests that the node has sent, reporting no difference.
     pub fn agree(&self) {
         let said: Vec<Said> = self.world.said.borrow().clone();
         for said in said {
@@ -199,12 +199,12 @@ impl Story {
         self.list.iter().copied().filter(|&id| id != me).collect()
     }
 
-    /// A client asks.
+    /// Sends a client request.
     pub fn asks(&self, request: Request) -> Pending {
         self.calls(Call::new(1000, request))
     }
 
-    /// A client asks on a connection that was empty just before.
+    /// Sends a client request on a connection that was just found empty.
     pub fn asks_anew(&self, request: Request) -> Pending {
         self.calls(Call { emptied: Some(Mono(self.world.now.get())), ..Call::new(1000, request) })
     }
@@ -220,7 +220,7 @@ impl Story {
         Pending(slot)
     }
 
-    /// These nodes cannot be reached from now on.
+    /// Makes these nodes unreachable.
     pub fn lose(&self, lost: &[NodeId]) {
         for &peer in lost {
             self.world.unreachable.borrow_mut().insert(peer);
@@ -228,7 +228,7 @@ impl Story {
         }
     }
 
-    /// What the node has said since the last look, pings and gossip apart.
+    /// Takes the messages that the node has sent, without pings, gossip and digests.
     pub fn heard(&self) -> Vec<Said> {
         let mut said = std::mem::take(&mut *self.world.said.borrow_mut());
         said.retain(|s| {
@@ -244,7 +244,7 @@ impl Story {
         said
     }
 
-    /// What of the cluster it has told whom since the last look; what else it said is forgotten.
+    /// Takes the gossip that the node has sent, with its recipients. Discards all other messages.
     pub fn reconciled(&self) -> Vec<(NodeId, Reconcile)> {
         let said = std::mem::take(&mut *self.world.said.borrow_mut());
         let step = |said: Said| match said.body {
@@ -254,14 +254,14 @@ impl Story {
         said.into_iter().filter_map(step).collect()
     }
 
-    /// The digests that it has told this peer since the last look; what else it said is forgotten.
+    /// Takes the last digests that the node has sent to `peer`. Discards all other messages.
     pub fn digests_to(&self, peer: NodeId) -> Option<Said> {
         let said = std::mem::take(&mut *self.world.said.borrow_mut());
         said.into_iter()
             .rfind(|said| said.to == peer && matches!(said.body, Body::Request(PeerRequest::Digests { .. })))
     }
 
-    /// What it has durably seen, as it tells its peers.
+    /// The generation and durable seen clock that the node reports to its peers.
     pub fn seen(&self) -> (Generation, Seen) {
         let nobody = Generation { number: 0, complete: true };
         let digest = Digest { partition: PARTITION, generation: nobody, seen: u64::MAX };
@@ -274,7 +274,7 @@ impl Story {
         (generation, difference.expect("nobody has seen what the asker claims").seen)
     }
 
-    /// What it answers a peer that reads a key.
+    /// Reads a key as a peer would. Returns whether the node's copy is complete, and the record.
     pub fn shows(&self, name: &str) -> (bool, Record) {
         self.peer_says(self.list[1], 78, 500_000, PeerRequest::read(key(name)));
         let said = self.heard().into_iter().rfind(|said| said.correlation == 78);
@@ -286,17 +286,17 @@ impl Story {
         }
     }
 
-    /// Who was told what, in one word each, since the last look.
+    /// Like [`Self::take_sent`], but returns only each message's recipient and kind.
     pub fn heard_words(&self) -> Vec<(NodeId, &'static str)> {
         self.heard().iter().map(|said| (said.to, word(&said.body))).collect()
     }
 
-    /// A peer answers what was said to it.
+    /// Delivers a peer's reply to a sent message.
     pub fn answers(&self, said: &Said, reply: PeerReply) {
         self.peer_says(said.to, said.correlation, 0, reply);
     }
 
-    /// A peer says something with this much time left.
+    /// Delivers a message from a peer, with `remaining_us` until its deadline.
     pub fn peer_says(&self, from: NodeId, correlation: u64, remaining_us: u32, body: impl Into<Body>) {
         let sent_ns = self.world.peers_now();
         let body = body.into();
@@ -304,13 +304,13 @@ impl Story {
         self.happens(Event::Message { from, connection: 1, message });
     }
 
-    /// Something happens to the node.
+    /// Delivers an event, and runs the node until it is idle.
     pub fn happens(&self, event: Event) {
         self.world.post(event);
         self.world.run();
     }
 
-    /// Time passes, and everything that it brings about happens.
+    /// Advances the clock, and runs the timers that come due.
     pub fn pass_ms(&self, ms: u64) {
         self.pass_us(ms * 1000);
     }
@@ -325,14 +325,14 @@ impl Story {
         self.world.now.set(end);
     }
 
-    /// The process stands still for so long; nothing runs yet when it goes on.
+    /// Advances the clock without running anything, as if the process were paused.
     pub fn freeze_ms(&self, ms: u64) {
         self.world.now.set(self.world.now.get() + ms * 1_000_000);
     }
 }
 
 impl Pending {
-    /// The answer; it must have come.
+    /// Returns the response. Panics if there is none yet.
     pub fn response(&self) -> Response {
         self.0.borrow_mut().take().expect("the call has been answered")
     }
@@ -370,11 +370,11 @@ impl Pending {
     }
 }
 
-/// Everything that is not the node.
+/// The node's scripted environment.
 pub struct World {
-    /// By how many millionths the clocks of the peers go slow.
+    /// How slow the peers' clocks run, in parts per million.
     pub peers_lose: Cell<u64>,
-    /// By how much they are ahead because this node's clocks stood still.
+    /// How far the peers' clocks are ahead because this node's were paused.
     pub peers_ahead_ms: Cell<u64>,
     /// By how much the node's wall clock is ahead.
     pub wall_ahead_ms: Cell<u64>,
@@ -388,12 +388,12 @@ pub struct World {
     reader: RefCell<Option<Waker>>,
     said: RefCell<Vec<Said>>,
     pub unreachable: RefCell<BTreeSet<NodeId>>,
-    /// Peers of release 5ab0ddf3. Their connections take no message that needs a later feature.
+    /// Peers that run release 5ab0ddf3. Their connections refuse messages that need a later feature.
     pub outdated: RefCell<BTreeSet<NodeId>>,
-    /// Peers that do not answer pings; the rest is the story's to leave unanswered.
+    /// Peers that do not reply to pings. Ignoring their other requests is up to the test.
     pub frozen: RefCell<BTreeSet<NodeId>>,
     pub probes: RefCell<Vec<Probe>>,
-    /// What the node has told the outside of its ring.
+    /// The ring states that the node has published.
     pub rings: RefCell<Vec<Arc<gramme_node::Ring>>>,
     pub disk: ScriptEngine,
     pub memory: Cell<Memory>,
@@ -435,7 +435,7 @@ impl World {
         })
     }
 
-    /// The story's own clock.
+    /// The test's monotonic clock.
     pub fn now_ms(&self) -> u64 {
         self.now.get() / 1_000_000
     }
@@ -446,7 +446,7 @@ impl World {
         now - now / 1_000_000 * self.peers_lose.get() + self.peers_ahead_ms.get() * 1_000_000
     }
 
-    /// Sets the clock; nothing that was due meanwhile has run yet.
+    /// Sets the clock, and wakes the timers that are due without running their tasks.
     pub fn set_now_ms(&self, ms: u64) {
         self.now.set(ms * 1_000_000);
         self.ring_timers();
@@ -457,7 +457,7 @@ impl World {
         self.spawn(Box::pin(work));
     }
 
-    /// How often the node reported this.
+    /// How often the node has reported this probe.
     pub fn probed(&self, probe: Probe) -> usize {
         self.probes.borrow().iter().filter(|&&seen| seen == probe).count()
     }
@@ -467,7 +467,7 @@ impl World {
         self.tasks.borrow().len()
     }
 
-    /// Polls the tasks that were woken until there is none.
+    /// Polls woken tasks until none are left.
     pub fn run(&self) {
         loop {
             let ready = std::mem::take(&mut *self.ready.lock().unwrap());

@@ -1,4 +1,4 @@
-//! The disk of a story.
+//! A storage engine with scripted faults.
 
 use bytes::Bytes;
 use gramme_node::rows::KIND_DATA;
@@ -8,8 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::rc::Rc;
 use std::task::{Context as Cx, Poll, Waker};
-/// A memory engine whose disk is as slow and as broken as the story says. Like a real one it may show a batch
-/// before that is durable.
+/// A memory engine that is as slow and as broken as the test wants. Like a real engine, it may show a batch before it is durable.
 #[derive(Clone)]
 pub struct ScriptEngine {
     pub(super) memory: MemoryEngine,
@@ -45,7 +44,7 @@ impl Moods {
 }
 
 impl ScriptEngine {
-    /// A sound disk with this on it.
+    /// A healthy disk with these contents.
     pub fn new(memory: MemoryEngine) -> ScriptEngine {
         ScriptEngine { memory, moods: Rc::default() }
     }
@@ -59,18 +58,18 @@ impl ScriptEngine {
         self.moods.waiting.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Lets one of the commits that are held go on.
+    /// Lets one blocked commit finish.
     pub fn release_one_commit(&self) {
         self.moods.commits_released.set(1);
         self.moods.waiting.take().into_iter().for_each(Waker::wake);
     }
 
-    /// The largest value of the rows that begin like this, in bytes.
+    /// The size in bytes of the largest value among the rows with this prefix.
     pub fn largest_row(&self, prefix: &[u8]) -> usize {
         self.rows(prefix).iter().map(|row| row.1.len()).max().unwrap_or(0)
     }
 
-    /// The rows that begin like this, a thousand at most.
+    /// Returns up to 1,000 rows with this prefix.
     pub fn rows(&self, prefix: &[u8]) -> Vec<(Bytes, Bytes)> {
         let prefix = Bytes::copy_from_slice(prefix);
         let scan = Scan { prefix, after: None, rows_max: 1000, bytes_max: usize::MAX };
@@ -81,7 +80,7 @@ impl ScriptEngine {
         }
     }
 
-    /// The engine tells that it has lost rows whose keys it does not know.
+    /// Makes the engine report that it has lost rows whose keys it does not know.
     pub fn lose_rows(&self, loss: &'static str) {
         let mut batch = Batch::new();
         batch.set(&LOSS_ROW[..], loss.as_bytes());
@@ -106,16 +105,16 @@ impl ScriptEngine {
     }
 
     pub fn break_commits(&self) {
-        let cause = EngineError::Poisoned("the story says so".to_string());
+        let cause = EngineError::Poisoned("injected by the test".to_string());
         *self.moods.commit_error.borrow_mut() = Some(cause);
     }
 
-    /// The disk has no room, or has it again.
+    /// Sets whether the disk is full.
     pub fn fill(&self, full: bool) {
         self.moods.full.set(full);
     }
 
-    /// The disk is short of room, or has enough again.
+    /// Sets whether the disk is low on space.
     pub fn run_short(&self, short: bool) {
         self.moods.short.set(short);
     }
@@ -124,12 +123,12 @@ impl ScriptEngine {
         *self.moods.read_error.borrow_mut() = cause;
     }
 
-    /// Every page of home data lacks rows from now on, or no longer does.
+    /// Sets whether every scan of home data reports damage.
     pub fn damage_pages(&self, damaged: bool) {
         self.moods.pages_damaged.set(damaged);
     }
 
-    /// The rows of this key cannot be read any more, and pages lack them.
+    /// Makes this key's rows unreadable. Scans skip them.
     pub fn rot_key(&self, key: &'static str) {
         self.moods.rotten.set(Some(key));
     }

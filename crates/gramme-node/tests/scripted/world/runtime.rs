@@ -1,4 +1,4 @@
-//! The clock, network and randomness that the node of a story gets.
+//! The scripted clock, network and randomness of the node under test.
 
 use super::*;
 use gramme_wire::hello::COMMANDS;
@@ -79,7 +79,7 @@ impl Runtime for ScriptEnv {
     fn tell_shard(&self, _shard: usize, _fact: Fact) {}
 
     fn spawn_thread(&self, _work: Box<dyn FnOnce() + Send>) {
-        unreachable!("no story has a slow script");
+        unreachable!("no scripted test has a slow script");
     }
 
     fn engine(&self) -> &dyn AnyEngine {

@@ -1,4 +1,4 @@
-//! What stories are told with: keys, writes, records, answers, and words for what was said.
+//! Builders for the keys, writes, records and replies of scripted tests, and short names for message kinds.
 
 use super::{PARTITION, Said};
 use bytes::Bytes;
@@ -69,7 +69,7 @@ pub fn key(name: &str) -> Key {
     Key::new("b", name.as_bytes()).expect("a sound key")
 }
 
-/// A record that a peer sends to a home, stamped with no frontier.
+/// A merge request from a peer to a home, without a frontier.
 pub fn merge(name: &str, record: Bytes) -> PeerRequest {
     PeerRequest::merge(key(name), record, None, Frontier::none())
 }
@@ -107,7 +107,7 @@ pub fn page() -> ListPage {
     }
 }
 
-/// A record that another home made: one value under the dot (incarnation, n).
+/// A record written at another home: one value with the dot (incarnation, n).
 pub fn foreign(incarnation: u64, n: u64, value: &'static str) -> Record {
     let content = Content::Value(Bytes::from_static(value.as_bytes()));
     Record::new().put(
@@ -126,18 +126,18 @@ pub fn foreign(incarnation: u64, n: u64, value: &'static str) -> Record {
     )
 }
 
-/// "I am a continuous home and hold this."
+/// The read reply of a complete replica that has this record.
 pub fn holds(record: &Record) -> PeerReply {
     let record = (!record.is_empty()).then(|| encode_record(record));
     PeerReply::Read { complete: true, record, frontier: Frontier::none() }
 }
 
-/// "I hold nothing", from a home whose silence proves nothing.
+/// The read reply of an incomplete replica without the key, which does not prove that the key is missing.
 pub fn unproven_nothing() -> PeerReply {
     PeerReply::Read { complete: false, record: None, frontier: Frontier::none() }
 }
 
-/// "I did not do it, for this reason."
+/// A refusal with the outcome `not_applied`.
 pub fn refuse(reason: Reason) -> PeerReply {
     PeerReply::Refused { failure: Box::new(Failure::not_applied(reason)) }
 }
