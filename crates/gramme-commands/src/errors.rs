@@ -1,4 +1,4 @@
-//! Error replies that many commands share. Their texts are those of Redis 7.2, since clients look for them.
+//! Error replies that many commands share. The texts are those of Redis 7.2, because clients match on them.
 
 use gramme_wire::resp::Reply;
 
@@ -11,5 +11,5 @@ pub fn wrong_number(name: &str) -> Reply {
     Reply::err(format_args!("wrong number of arguments for '{name}' command"))
 }
 
-/// How many bytes of a client's command an error repeats.
+/// How many bytes of a client's command an error quotes.
 pub const SHOWN_BYTES_MAX: usize = 128;

@@ -1,7 +1,7 @@
 //! Which keyspace notifications each command causes, as in Redis 7.2. A new command that writes needs a line in [`Rule::for_command`].
 //!
-//! A rule looks at the command's keys before and after it has run. `new` and the `del` of a collection that has lost its last
-//! element follow from that too.
+//! A rule compares the command's keys before and after it runs. That also yields `new`, and the `del` of a collection that has lost its
+//! last element.
 
 use crate::table::Entry;
 use crate::{Action, Expiry};
@@ -18,15 +18,15 @@ pub(crate) enum Rule {
     Reads,
     /// Each key that it writes gets this event.
     Writes(Event),
-    /// The same, and a missing key counts as a miss.
+    /// Like `Writes`, and a missing key counts as a miss.
     ReadsAndWrites(Event),
-    /// The key gets this event if it exists, also if nothing changes.
+    /// The key gets this event if it exists, even if nothing changes.
     Touches(Event),
     Set {
         expires: bool,
         reads: bool,
     },
-    /// It deletes keys, or changes their time to live.
+    /// It deletes keys, or changes their TTL.
     Lifetime {
         reads: bool,
     },
@@ -53,7 +53,7 @@ pub(crate) struct Effect {
 }
 
 impl Rule {
-    /// `args` have been checked, and have resulted in `action`.
+    /// `args` must be valid, and `action` the result of parsing them.
     pub(crate) fn for_command(entry: &Entry, args: &[Bytes], action: &Action) -> Rule {
         use Rule::{Lifetime, ReadsAndWrites, Stores, Writes};
         match action {
@@ -65,7 +65,7 @@ impl Rule {
         }
         let is = |position: usize, word: &str| args[position].eq_ignore_ascii_case(word.as_bytes());
         let has = |from: usize, word: &str| (from..args.len()).any(|position| is(position, word));
-        // Whether this word follows the keys whose number is at a position.
+        // Whether `word` follows the keys whose count is at `position`.
         let follows_keys = |position: usize, word: &str| {
             crate::numbers::integer(&args[position])
                 .is_ok_and(|count| is(position + 1 + count as usize, word))
@@ -109,7 +109,7 @@ impl Rule {
             "sunionstore" => Stores(0, Sunionstore),
             "sdiffstore" => Stores(0, Sdiffstore),
 
-            // They also write a score that is there already.
+            // These raise their own events, because they also write a score that has not changed.
             "zadd" | "zincrby" => Rule::Silent,
             "zrem" => Writes(Zrem),
             "zpopmin" | "bzpopmin" => Writes(Zpopmin),
@@ -155,7 +155,7 @@ impl Rule {
         }
     }
 
-    /// Whether the command looks for the key at this position as a read does.
+    /// Whether the command reads the key at this position, so that a missing key is a miss.
     pub(crate) fn reads(self, position: usize) -> bool {
         match self {
             Rule::Reads | Rule::ReadsAndWrites(_) => true,
@@ -166,7 +166,7 @@ impl Rule {
         }
     }
 
-    /// Returns the events of the key at a position, without `keymiss`. `raised` has those that the command has named itself.
+    /// Returns the events for the key at `position`, except `keymiss`. `raised` has those that the command raised itself.
     pub(crate) fn events(
         self,
         position: usize,
@@ -182,7 +182,7 @@ impl Rule {
         }
         let own: &[Event] = match (self, position) {
             (Rule::Silent | Rule::Reads, _) => &[],
-            // It also writes registers that are there already.
+            // PFADD also writes when no register has changed.
             (Rule::Writes(Pfadd), _) if *reply == Reply::Integer(0) => &[],
             (Rule::Writes(event) | Rule::ReadsAndWrites(event) | Rule::Touches(event), _) => &[event],
             (Rule::Set { .. }, _) if after.is_none() => {

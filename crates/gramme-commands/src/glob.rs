@@ -1,16 +1,16 @@
-//! Matches the patterns of Redis: `*`, `?`, `[a-c]`, `[^ab]`, and `\` before a byte that stands for itself.
+//! Redis's glob patterns: `*`, `?`, `[a-c]`, `[^ab]`, and `\` to escape a byte.
 
 use gramme_core::limits::PATTERN_BYTES_MAX;
 use gramme_wire::resp::Reply;
 
-/// A pattern that has been read, so that matching a key does not read it again.
+/// A compiled pattern, which can match many keys without being parsed again.
 pub struct Pattern {
     elements: Vec<Element>,
-    /// How many bytes a text needs at least.
+    /// The minimum length of a matching text.
     bytes_min: usize,
 }
 
-/// What stands for one byte of a text, or for any number of them.
+/// A part of a pattern, which matches one byte or, for a star, any number.
 enum Element {
     Star,
     Any,
@@ -33,7 +33,7 @@ impl Set {
 }
 
 impl Pattern {
-    /// Reads a pattern that a client has sent. Refuses one that is longer than any key could need.
+    /// Parses a client's pattern. Refuses one that is longer than any key could need.
     pub fn read(pattern: &[u8]) -> Result<Pattern, Reply> {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(Reply::Unsupported(format!(
@@ -57,13 +57,13 @@ impl Pattern {
         Pattern { elements, bytes_min }
     }
 
-    /// Returns whether a short text matches, such as a key. This may take as many steps as the square of its length.
+    /// Returns whether a short text, such as a key, matches. The time can be quadratic in its length.
     pub fn matches(&self, text: &[u8]) -> bool {
         let mut steps = usize::MAX;
         self.matches_within(text, &mut steps) == Some(true)
     }
 
-    /// Returns whether a text matches, and counts the steps down. Returns `None` if they run out.
+    /// Returns whether a text matches, decrementing `steps`. Returns `None` if they run out.
     pub fn matches_within(&self, mut text: &[u8], steps: &mut usize) -> Option<bool> {
         if text.len() < self.bytes_min {
             return Some(false);
@@ -85,7 +85,7 @@ impl Pattern {
                 }
                 _ => {}
             }
-            // If the rest does not match, the last star takes one byte more.
+            // If the rest does not match, the last star consumes one more byte.
             let Some((rest, [_, left @ ..])) = retry else { return Some(false) };
             retry = Some((rest, left));
             (pattern, text) = (rest, left);
@@ -103,7 +103,7 @@ impl Element {
     }
 }
 
-/// Returns the first element of a pattern and what is behind it, or `None` at the end.
+/// Returns the first element of a pattern and the remainder, or `None` at the end.
 fn next(pattern: &[u8]) -> Option<(Element, &[u8])> {
     Some(match pattern {
         [] => return None,
@@ -122,8 +122,7 @@ fn next(pattern: &[u8]) -> Option<(Element, &[u8])> {
     })
 }
 
-/// Reads a set behind its opening bracket. Returns it with the rest of the pattern. A set without its closing bracket
-/// ends with the pattern.
+/// Parses a set after its opening bracket, and returns it with the rest of the pattern. An unclosed set extends to the pattern's end.
 fn set(mut members: &[u8]) -> (Set, &[u8]) {
     let mut set = Set::default();
     loop {
@@ -152,7 +151,7 @@ pub fn prefix(pattern: &[u8]) -> &[u8] {
     &pattern[..end.unwrap_or(pattern.len())]
 }
 
-/// Turns a pattern in which only `*` and `?` are special into one for [`Pattern`].
+/// Escapes a pattern in which only `*` and `?` are special, for use with [`Pattern`].
 pub fn plain(pattern: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(pattern.len());
     for &byte in pattern {
@@ -174,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_set_is_read_once_however_often_the_pattern_is_tried() {
-        // Each try of a byte would cost as many steps as the set has bytes: 65,000 for each of 256,000.
+        // Parsing the set for each byte tried would cost 65,000 steps, 256,000 times.
         let pattern = [b"*[", &[b'a'; PATTERN_BYTES_MAX - 4][..], b"]b"].concat();
         let Ok(pattern) = Pattern::read(&pattern) else { panic!("it is not too long") };
         assert_eq!(pattern.elements.len(), 3);

@@ -1,4 +1,4 @@
-//! Redis commands over keys, as pure code: they run on a [`Draft`], and leave replies and changes.
+//! Redis's key commands as pure code: they run on a [`Draft`], and produce replies and changes.
 //!
 //! ```text
 //! table    all commands: their arguments, keys and permissions
@@ -38,7 +38,7 @@ pub use types::generic::type_name;
 pub use types::sort::prefixes as sort_prefixes;
 pub use types::streams::group_among;
 
-/// The release of Redis whose behaviour and error texts these commands have.
+/// The Redis release whose behaviour and error texts these commands copy.
 pub const REDIS_VERSION: &str = "7.2.5";
 
 /// Returns a word of a command in lower case, for comparisons.

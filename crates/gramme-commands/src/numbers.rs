@@ -1,21 +1,21 @@
-//! Reads numbers and times as Redis does.
+//! Parses numbers and times as Redis does.
 
 use crate::Expiry;
 use gramme_core::counter::whole;
 use gramme_wire::resp::Reply;
 
-/// Reads a whole number. A plus, leading zeros and blanks are errors.
+/// Parses an integer. A plus sign, leading zeros and spaces are errors.
 pub fn integer(text: &[u8]) -> Result<i64, Reply> {
     whole(text).ok_or_else(|| Reply::err("value is not an integer or out of range"))
 }
 
-/// Reads a timeout in milliseconds, where 0 stands for none.
+/// Parses a timeout in milliseconds, where 0 means none.
 pub fn timeout_ms(text: &[u8]) -> Result<u64, Reply> {
     let ms = whole(text).ok_or_else(|| Reply::err("timeout is not an integer or out of range"))?;
     u64::try_from(ms).map_err(|_| Reply::err("timeout is negative"))
 }
 
-/// Reads a number that may have a fraction, or be infinite. Digits that no double can hold are errors.
+/// Parses a float, which may be infinite. Overflow and underflow are errors.
 pub fn double(text: &[u8]) -> Result<f64, Reply> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
     let is_held = |number: &f64| {
@@ -27,14 +27,14 @@ pub fn double(text: &[u8]) -> Result<f64, Reply> {
     number.filter(is_held).ok_or_else(|| Reply::err("value is not a valid float"))
 }
 
-/// The ways in which a command gives a time to live.
+/// The options with which a command specifies an expiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Clock {
     Ex,
     Px,
-    /// Seconds since 1970.
+    /// Unix seconds.
     ExAt,
-    /// Milliseconds since 1970.
+    /// Unix milliseconds.
     PxAt,
 }
 
@@ -50,7 +50,7 @@ impl Clock {
         })
     }
 
-    /// Reads the time that a command names. It may have passed.
+    /// Parses the time that a command specifies, which may be in the past.
     pub fn point(self, command: &str, time: &[u8]) -> Result<Point, Reply> {
         let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
         let ms = integer(time)?.checked_mul(factor).ok_or_else(|| bad_time(command))?;
@@ -58,7 +58,7 @@ impl Clock {
         Ok(Point { ms, from_now: matches!(self, Clock::Ex | Clock::Px) })
     }
 
-    /// Reads how long a command lets a value live. 0 is an error.
+    /// Parses the expiry that a command gives a value. 0 is an error.
     pub fn expiry(self, command: &str, time: &[u8]) -> Result<Expiry, Reply> {
         let time = integer(time)?;
         let factor = if matches!(self, Clock::Ex | Clock::ExAt) { 1000 } else { 1 };
@@ -72,7 +72,7 @@ impl Clock {
     }
 }
 
-/// A time relative to 1970, or to the moment when the command runs. It may be negative.
+/// A time relative to the Unix epoch, or to when the command runs. It may be negative.
 #[derive(Clone, Copy)]
 pub struct Point {
     ms: i64,
@@ -80,15 +80,15 @@ pub struct Point {
 }
 
 impl Point {
-    /// Returns the time in milliseconds since 1970, for a command that runs at `now_ms`.
+    /// Returns the time in Unix milliseconds, for a command that runs at `now_ms`.
     pub fn after(self, now_ms: u64) -> u64 {
         let from = if self.from_now { now_ms } else { 0 };
         from.saturating_add_signed(self.ms)
     }
 }
 
-/// Reads the time to live behind EX or PX of a GRAMME command, in units of `factor` milliseconds. 0 means for ever. A
-/// plus and leading zeros are allowed.
+/// Parses the TTL after EX or PX in a GRAMME command, in units of `factor` milliseconds. 0 means no expiry. A plus sign and leading zeros
+/// are allowed.
 pub fn time_ms(command: &str, time: &[u8], factor: u64) -> Result<u64, Reply> {
     let time = std::str::from_utf8(time).ok().and_then(|text| text.parse::<i64>().ok());
     let Some(time) = time else { return Err(Reply::err("value is not an integer or out of range")) };
@@ -96,7 +96,7 @@ pub fn time_ms(command: &str, time: &[u8], factor: u64) -> Result<u64, Reply> {
     ms.filter(|&ms| ms < TIME_MS_MAX).ok_or_else(|| bad_time(command))
 }
 
-/// Refuses a time that is too far away. Redis refuses only those that overflow 64 bits.
+/// Refuses a time that is too far in the future. Redis refuses only those that overflow 64 bits.
 fn check_range(command: &str, ms: u64) -> Result<(), Reply> {
     match ms {
         ..TIME_MS_MAX => Ok(()),
@@ -112,7 +112,7 @@ fn bad_time(command: &str) -> Reply {
     Reply::err(format_args!("invalid expire time in '{command}' command"))
 }
 
-/// The longest time to live. The sum of a longer one and a stamp would exceed the range of stamps.
+/// The longest TTL. A longer one, added to a stamp, would overflow the range of stamps.
 const TIME_MS_MAX: u64 = 1 << 46;
 
 #[cfg(test)]

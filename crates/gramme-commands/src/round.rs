@@ -1,7 +1,7 @@
 //! Runs the commands of a round on the values that its executor has locked (`docs/commands.md#rounds`).
 //!
-//! All runs of a round share one draft, so a hundred INCRs become one addition. A key that is not locked yet is looked up outside,
-//! where the executor guesses its value or waits for its lock. Nothing here has an effect: the executor may throw the result away.
+//! All runs of a round share one draft, so a hundred INCRs become one addition. Keys that are not locked yet go to [`Outside`], where the
+//! executor guesses their values or waits for their locks. Nothing here has side effects, so the executor may discard the result.
 
 mod program;
 mod values;
@@ -25,18 +25,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use values::Values;
 
-/// What the commands of a round depend on, beside their keys.
+/// What the commands of a round depend on, besides their keys.
 #[derive(Clone)]
 pub struct Conditions {
     /// The settings of each database that the commands use.
     pub settings: BTreeMap<u8, BucketSettings>,
     pub now_ms: u64,
     pub script_limits: script::Limits,
-    /// The elements that a command may visit.
+    /// How many elements a command may visit.
     pub visits_max: usize,
     /// Whether a command that exceeds these limits gets an error. Otherwise it is [`Outcome::Slow`].
     pub are_limits_final: bool,
-    /// Which keyspace notifications are wanted.
+    /// Which keyspace notifications are enabled.
     pub notifications: Flags,
 }
 
@@ -48,18 +48,18 @@ pub struct Executed {
     pub changes: BTreeMap<Key, Change>,
     /// The keys of commands that write and use several keys.
     pub transaction_keys: BTreeSet<Key>,
-    /// The keys that were looked up outside, with what was found.
+    /// The keys that were looked up through [`Outside`], with the results.
     pub looked_up: BTreeMap<Key, Grant>,
     /// What scripts have published: channels and messages.
     pub messages: Vec<(Subject, Bytes, Bytes)>,
-    /// The keyspace notifications of the changes; `None` if none are wanted. Those of other keys are among the messages.
+    /// The keyspace notifications of the changes; `None` if they are off. Those for unchanged keys are in `messages`.
     pub events: Option<BTreeMap<Key, Vec<Event>>>,
 }
 
 #[allow(clippy::large_enum_variant, reason = "nearly every program finishes")]
 pub enum Outcome {
     Finished(Finished),
-    /// The round has enough replies and writes without this program, which has not run.
+    /// The program did not run, because the round had reached its limit on replies and writes.
     Deferred,
     /// The program needs more time than the conditions allow. It has changed nothing.
     Slow,
@@ -69,7 +69,7 @@ pub struct Finished {
     pub result: Result<Ran, Box<Failure>>,
     /// The positions of the commands that have changed something; for MULTI only its first.
     pub writers: Vec<usize>,
-    /// What a blocking command takes.
+    /// The elements that a blocking command pops.
     pub taken: Option<Taken>,
     /// Whether it has used a key that was not locked.
     pub has_new_keys: bool,
@@ -120,7 +120,7 @@ struct Round<'r, 'v, P> {
     transaction_keys: BTreeSet<Key>,
 }
 
-/// Why commands that are all or nothing have changed nothing.
+/// Why an atomic group of commands has changed nothing.
 enum Stop {
     Failed(Box<Failure>),
     Ended(End),
@@ -161,7 +161,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         Outcome::Finished(Finished { result: failure.map_or(Ok(ran), Err), writers, taken, has_new_keys })
     }
 
-    /// Runs commands that are all or nothing, and appends their replies. Returns whether they have changed something.
+    /// Runs commands atomically, and appends their replies. Returns whether they have changed something.
     async fn run_atomically(
         &mut self,
         program: &Program,
@@ -268,7 +268,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         Ok(())
     }
 
-    /// Returns what the keys of a blocking command hold before it runs.
+    /// Returns the values of a blocking command's keys before it runs.
     fn blocked_on(&mut self, program: &Program) -> Vec<(Key, Option<Sibling>)> {
         let keys = program.steps.iter().filter(|_| program.run().is_blocking).flat_map(Step::keys);
         let before = keys.map(|key| (key.clone(), self.draft.peek(key).cloned())).collect();
@@ -276,7 +276,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
         before
     }
 
-    /// Returns the elements that have left these keys. An element that moves to another place is in no danger.
+    /// Returns the elements that were popped from these keys. Omits an element that only moves, since it cannot be lost.
     fn taken(&mut self, before: Vec<(Key, Option<Sibling>)>) -> Option<Taken> {
         let nothing = new_sibling(Content::Tombstone, 0, 0);
         let mut changed = before.into_iter().filter_map(|(key, before)| {
@@ -294,7 +294,7 @@ impl<P: AsyncFnMut()> Round<'_, '_, P> {
     }
 }
 
-/// What each edit of a collection counts for in the output of a round, for each command that follows.
+/// How much each collection edit adds to a round's output size, for each later command.
 const COPIED_EDIT_BYTES: usize = 16;
 
 #[cfg(test)]

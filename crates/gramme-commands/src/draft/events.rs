@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default)]
 pub(super) struct Events {
     flags: Flags,
-    /// The wanted events so far, in order.
+    /// The enabled events so far, in order.
     pub(super) list: Vec<(Key, Event)>,
-    /// For each key of the running command, its effect and the events that it has raised. Empty while no events are wanted.
+    /// For each key of the running command, its effect and the events that it has raised. Empty while notifications are off.
     running: Vec<(Effect, Vec<Event>)>,
 }
 
@@ -28,19 +28,19 @@ impl Events {
 }
 
 impl Draft<'_> {
-    /// Collects the events that these flags ask for.
+    /// Enables the events that these flags select.
     pub(crate) fn want_events(&mut self, flags: Flags) {
         self.events.flags = flags;
     }
 
-    /// Names an event of the running command that its rule cannot tell from the key.
+    /// Raises an event for the running command that its rule cannot infer from the key.
     pub(crate) fn raise(&mut self, at: usize, event: Event) {
         if let Some((_, raised)) = self.events.running.get_mut(at) {
             raised.push(event);
         }
     }
 
-    /// Runs a command, and notes its events.
+    /// Runs a command, and records its events.
     pub(crate) fn with_events(&mut self, rule: Rule, run: impl FnOnce(&mut Self) -> Reply) -> Reply {
         if !self.events.flags.is_on() {
             return run(self);
@@ -75,7 +75,7 @@ impl Draft<'_> {
         reply
     }
 
-    /// A command that overwrites a key has not read it, which only `new` needs.
+    /// Returns a key's size before the command. A key that is only overwritten has not been read, and is loaded only for the `new` event.
     fn size_before(&mut self, at: usize) -> Option<usize> {
         let key = self.keys[at].as_ref()?;
         let is_known = self.changes.contains_key(key) || self.found.contains_key(key);

@@ -1,4 +1,4 @@
-//! What commands do with hashes and sets.
+//! Reads and edits the elements of collections in a draft.
 
 use super::{Change, Draft, Expires, Over, new_sibling};
 use gramme_core::collection::{self, Edit, Edits, Elements, Kind, Unchanged, elements_of};
@@ -6,32 +6,33 @@ use gramme_core::record::Content;
 use gramme_core::{Dot, Stamp};
 use std::sync::Arc;
 
-/// What a command's changes of a collection depend on. It runs again if somebody else changes that meanwhile.
+/// What a command's edits of a collection depend on. It reruns if another client changes that concurrently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReliesOn {
     Nothing,
     /// The elements that it changes.
     Named,
-    /// These, and their places: the first has this index, and the others follow. Below 0 both go from the end.
+    /// Those elements and their positions: the first has this index, and the others follow. A negative index counts from the end,
+    /// backwards.
     Index(i64),
     All,
 }
 
 impl ReliesOn {
-    /// Returns this if a command has found as many elements as it wanted. Otherwise it also relies on there being no more.
+    /// Returns `self` if the command found as many elements as it wanted. Otherwise it also depends on there being no more.
     pub(crate) fn if_found(self, found: usize, wanted: usize) -> ReliesOn {
         if found == wanted { self } else { ReliesOn::All }
     }
 }
 
 impl Draft<'_> {
-    /// Returns the elements of the collection under a key, and none if the key has no value.
+    /// Returns the elements of the collection at a key, which are empty if the key is missing.
     pub(crate) fn members(&self, at: usize, kind: Kind) -> Result<Arc<Elements>, Unchanged> {
         let Some(held) = self.current(at).sibling() else { return Ok(Arc::new(Elements::new(kind))) };
         elements_of(held).filter(|held| held.kind() == kind).cloned().ok_or(Unchanged::WrongKind)
     }
 
-    /// Changes elements of a collection. The others stay, and so does its expiry.
+    /// Edits elements of a collection. Its other elements and its expiry stay.
     pub(crate) fn edit_members(
         &mut self,
         at: usize,
@@ -68,12 +69,12 @@ impl Draft<'_> {
                 let relies = over_found != Over::Anything || matches!(over, Over::Elements(_));
                 let over = if relies && !edits.clears { Over::Unchanged } else { over };
                 edits.list.extend(list);
-                // A collection that has lost everything begins anew, also with its time to live.
+                // A collection that became empty starts afresh, and so does its TTL.
                 (over, edits, if is_there { expires } else { Expires::Changed })
             }
-            // An earlier command has changed only the time to live.
+            // An earlier command has changed only the TTL.
             Some(Change { over: Over::Same(_), .. }) if is_there => (over_found, new(list), Expires::Changed),
-            // An earlier command has replaced the whole.
+            // An earlier command has replaced the entire value.
             Some(Change { over, .. }) => {
                 let list = collection::whole(&sibling).map_or_else(Vec::new, |whole| whole.list);
                 (over, Edits { kind, clears: true, list }, Expires::AsBefore)

@@ -1,4 +1,4 @@
-//! Changes a few bytes of a string. A transaction or a script that does so many times copies the string only once.
+//! Changes a few bytes of a string in place. A transaction or script that does this repeatedly copies the string only once.
 
 use super::Draft;
 use bytes::{Bytes, BytesMut};
@@ -15,7 +15,7 @@ impl Draft<'_> {
         result
     }
 
-    /// Returns the value of a key. If an earlier command has written it, an empty string takes its place.
+    /// Takes a key's value. If an earlier command wrote it, leaves an empty string in the draft, so that the bytes are not shared.
     fn take_value(&mut self, at: usize) -> Bytes {
         let Some(value) = self.current(at).value().cloned() else { return Bytes::new() };
         if let Some((mut change, key)) = self.take_change(at).zip(self.keys[at].clone()) {

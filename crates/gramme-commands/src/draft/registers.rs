@@ -5,9 +5,9 @@ use bytes::Bytes;
 use gramme_core::record::Content;
 
 impl Draft<'_> {
-    /// Like [`Draft::edit`], for a HyperLogLog that has all registers of the key's value.
+    /// Like [`Draft::edit`], for a HyperLogLog that includes all registers of the key's value.
     pub(crate) fn add_registers(&mut self, at: usize, value: Bytes) {
-        // After a SET or DEL of an earlier command, the write must still replace what others have added before.
+        // After an earlier SET or DEL, the write must still replace what other clients added before.
         let only_adds = self.changed(at).is_none_or(|change| {
             matches!(change.over, Over::Same(_) | Over::Registers)
                 && change.sibling.content != Content::Tombstone

@@ -1,4 +1,4 @@
-//! What the changes of a draft replace, and what commands see of earlier ones.
+//! Tests the preconditions of a draft's changes, and what commands see of earlier ones.
 
 use super::*;
 use crate::{Access, Action, Expiry};
@@ -14,7 +14,7 @@ impl Source for Found {
     }
 }
 
-/// Returns a draft that knows all these keys.
+/// Returns a draft that has loaded all these keys.
 pub(crate) fn draft(found: &mut Found, now_ms: u64) -> Draft<'_> {
     let limits = script::Limits { time_ms: 0, visits_max: 0, meter: |_| Box::new(|| false) };
     let keys: Vec<Key> = found.keys().cloned().collect();
@@ -23,7 +23,7 @@ pub(crate) fn draft(found: &mut Found, now_ms: u64) -> Draft<'_> {
     draft
 }
 
-/// A command over these keys that does what its function says.
+/// A command over these keys that runs `body`.
 fn command(looks: Looks, keys: [Option<Key>; 2], does: fn(&mut Draft<'_>)) -> KeyCommand {
     let run = Box::new(move |draft: &mut Draft<'_>| {
         does(draft);
@@ -38,7 +38,7 @@ fn key(name: &str) -> Key {
     Key::new("b", name.as_bytes()).unwrap()
 }
 
-/// The key a with a value, as it was read.
+/// A source in which the key `a` has a string.
 fn found() -> Found {
     found_with(Content::Value(Bytes::from_static(b"old")))
 }
@@ -48,7 +48,7 @@ fn found_with(content: Content) -> Found {
     Found::from([(key("a"), Some(Sibling { dot, ..new_sibling(content, 1000, 0) }))])
 }
 
-/// What the last change of a replaces, after these commands.
+/// The precondition of the change to `a` after these commands.
 fn over(found: &Found, commands: &[Step]) -> Option<Over> {
     let keys = [Some(key("a")), Some(key("b"))];
     let commands: Vec<KeyCommand> =
@@ -76,7 +76,7 @@ fn a_change_replaces_what_its_command_relied_on() {
     assert_eq!(over(&nothing, &[delete]), None, "there is nothing to delete");
 }
 
-/// DEL once deleted, inside MULTI, what others had set since it was read.
+/// Regression test: inside MULTI, DEL deleted what other clients had set since the key was read.
 #[test]
 fn a_deletion_leaves_what_is_set_meanwhile_alone_and_in_transactions() {
     let delete: Step = (Looks::Presence, |draft| _ = draft.delete(0));
@@ -85,7 +85,7 @@ fn a_deletion_leaves_what_is_set_meanwhile_alone_and_in_transactions() {
     assert_eq!(over(&found(), &[expire, delete]), Some(Over::Found));
 }
 
-/// A read may be some milliseconds later than the beginning of the commands. GET then still found the value.
+/// Regression test: a read may happen some milliseconds after the commands start, and GET then still found the value.
 #[test]
 fn a_key_that_expires_now_is_gone_for_the_next_command() {
     let (found, keys) = (found(), [Some(key("a")), Some(key("b"))]);
@@ -99,7 +99,7 @@ fn a_key_that_expires_now_is_gone_for_the_next_command() {
     }
 }
 
-/// The key a with a list of two items.
+/// A source in which the key `a` has a list of two items.
 fn list() -> Found {
     let mut elements = Elements::new(Kind::List);
     for name in [&b"1"[..], b"2"] {
@@ -117,7 +117,7 @@ fn edit(draft: &mut Draft<'_>, name: &'static [u8], to: To, relies: ReliesOn) {
     draft.edit_members(0, Kind::List, vec![edit], relies).unwrap();
 }
 
-/// After a push in the same transaction, a pop once took an item that others had taken meanwhile.
+/// Regression test: after a push in the same transaction, a pop returned an item that another client had popped meanwhile.
 #[test]
 fn who_takes_an_item_relies_on_the_list_whatever_the_transaction_did_before() {
     let expire: Step = (Looks::Values, |draft| draft.expire(0, Expiry::At(9000)));
@@ -147,7 +147,7 @@ fn an_item_leaves_its_list_after_it_has_come_to_another() {
     }
 }
 
-/// A transaction of thousands of changes to one collection once held up its node for seconds.
+/// Regression test: a transaction with thousands of changes to one collection stalled its node for seconds.
 #[test]
 fn each_change_of_a_collection_costs_the_same() {
     let add: Step = (Looks::Values, |draft| {

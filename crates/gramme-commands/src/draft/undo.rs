@@ -1,10 +1,10 @@
-//! Takes back the changes of a command that fails, and leaves those of earlier commands.
+//! Rolls back the changes of a failed command, and keeps those of earlier commands.
 
 use super::{Budget, Change, Draft, Pending};
 use gramme_core::Key;
 use std::collections::BTreeMap;
 
-/// A state to which a draft can return.
+/// A state to which a draft can roll back.
 pub(super) struct Checkpoint {
     /// For each key that has changed since, its change before that.
     before: BTreeMap<Key, Option<Change>>,
@@ -20,7 +20,7 @@ impl Draft<'_> {
         self.checkpoints.push(Checkpoint { before: BTreeMap::new(), pending, messages, events });
     }
 
-    /// Sets a checkpoint for commands that have a budget of their own, whatever earlier ones have written.
+    /// Sets a checkpoint and starts a fresh budget, independent of what earlier commands have written.
     pub(crate) fn begin_alone(&mut self, budget: Budget) {
         (self.budget, self.pending) = (budget, Pending::default());
         self.begin_undo();
@@ -35,7 +35,7 @@ impl Draft<'_> {
         self.checkpoints.last().is_some_and(|checkpoint| self.messages.len() > checkpoint.messages)
     }
 
-    /// Returns to the last checkpoint.
+    /// Rolls back to the last checkpoint.
     pub(crate) fn undo(&mut self) {
         let checkpoint = self.checkpoints.pop().expect("the caller has set a checkpoint");
         self.pending = checkpoint.pending;

@@ -1,4 +1,4 @@
-//! Reads and changes the keys of the running command, which names them by their positions.
+//! Reads and changes the running command's keys, which it addresses by position.
 
 use super::{Change, Draft, Expires, Over, Sum, new_sibling};
 use crate::{Current, Expiry};
@@ -9,7 +9,7 @@ use gramme_core::counter::{self, NoSum};
 use gramme_core::record::{Content, Sibling};
 
 impl Draft<'_> {
-    /// Returns what the commands have changed of a key, for a change that takes its place.
+    /// Removes and returns a key's pending change, so that a new one can replace it.
     pub(super) fn take_change(&mut self, at: usize) -> Option<Change> {
         let key = self.keys[at].clone()?;
         self.save_for_undo(&key);
@@ -34,12 +34,12 @@ impl Draft<'_> {
         self.keys.len()
     }
 
-    /// Returns what the key at this position among the command's keys holds.
+    /// Returns the value of the command's key at this position.
     pub(crate) fn current(&self, at: usize) -> Current<'_> {
         self.value_of(self.keys[at].as_ref())
     }
 
-    /// Returns what another key of the same bucket holds. If the source lacks it, the commands must run again.
+    /// Returns the value of another key in the same bucket. If the source lacks it, the commands must rerun.
     pub(crate) fn other(&mut self, name: &[u8]) -> Current<'_> {
         let key = self.keys[0].as_ref().and_then(|known| Key::new(known.bucket(), name).ok());
         key.iter().for_each(|key| _ = self.require(key));
@@ -78,7 +78,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Adds to the number under a key, and returns the sum. Its expiry stays.
+    /// Adds to the counter at a key, and returns the sum. Its expiry stays.
     pub(crate) fn add(&mut self, at: usize, by: i64) -> Result<i64, NoSum> {
         let before = match self.current(at).value() {
             Some(value) => counter::whole(value).ok_or(NoSum::NoInteger)?,
@@ -117,7 +117,7 @@ impl Draft<'_> {
         self.change(at, Change { sibling, by_bucket: false, over: self.over(at), sum: None, edits: None });
     }
 
-    /// Changes how long the value of a key lives.
+    /// Changes a key's TTL.
     pub(crate) fn expire(&mut self, at: usize, expiry: Expiry) {
         let Some(held) = self.current(at).sibling().cloned() else { return };
         let before = self.take_change(at);
@@ -134,11 +134,11 @@ impl Draft<'_> {
         self.change(at, Change { sibling, by_bucket: false, over, sum, edits });
     }
 
-    /// Deletes what a key holds, and returns whether it had a value. What others write meanwhile stays.
+    /// Deletes a key, and returns whether it existed. Concurrent writes survive.
     pub(crate) fn delete(&mut self, at: usize) -> bool {
         let is_there = self.is_there(at);
         if is_there {
-            // The deletion of a collection would take what others add meanwhile. An earlier command may have read it all.
+            // Deleting a collection would also remove concurrent additions, and an earlier command may have read all of it.
             let is_read = self.current(at).kind().is_some() && (self.ran > 1 || self.is_script);
             let over = match self.changed(at).map(|change| change.over) {
                 None | Some(Over::Same(_)) if is_read => Over::Unchanged,
@@ -150,7 +150,7 @@ impl Draft<'_> {
         is_there
     }
 
-    /// Deletes the value of a key that the command has used. If others change it meanwhile, the command runs again.
+    /// Deletes a key whose value the command has used. If another client changes it concurrently, the command reruns.
     pub(crate) fn take(&mut self, at: usize) {
         if self.is_there(at) {
             self.remove(at, self.over(at));
@@ -162,7 +162,7 @@ impl Draft<'_> {
         self.change(at, Change { sibling, by_bucket: false, over, sum: None, edits: None });
     }
 
-    /// Returns what a new content replaces if it depends on everything that the commands have looked at.
+    /// Returns the precondition for a new value that depends on everything that the commands have read.
     pub(super) fn over(&self, at: usize) -> Over {
         let is_read = || self.keys[at].as_ref().is_some_and(|key| self.found.contains_key(key));
         match self.changed(at).map(|change| change.over) {

@@ -1,4 +1,4 @@
-//! A run whose commands are parsed, and the queue in which it waits.
+//! Parses a run's commands into a program, and chooses the run's queue.
 
 use crate::errors::wrong_number;
 use crate::script::{self, ScriptCache, Text};
@@ -22,12 +22,12 @@ pub struct Program {
 pub(super) enum Step {
     Keys(KeyCommand),
     Watch(Vec<Key>),
-    /// The command has its reply without any key.
+    /// The command was rejected during parsing, with this reply.
     Refused(Reply),
 }
 
 impl Program {
-    /// Parses the commands of a run. Remembers the scripts that it brings, and returns `None` if it names one that is not known.
+    /// Parses a run's commands. Caches the scripts that it carries, and returns `None` if it refers to an unknown one.
     pub fn parse(mut run: Arc<Run>, scripts: &mut ScriptCache) -> Option<Program> {
         for position in 0..run.commands.len() {
             let command = &run.commands[position];
@@ -51,7 +51,7 @@ impl Program {
         &self.run
     }
 
-    /// Returns the first half of a pipeline, after which its door sends the rest again; `None` if the run cannot be divided.
+    /// Returns the first half of a pipeline, after which its door resends the rest; `None` if the run cannot be split.
     pub fn first_half(&self) -> Option<Program> {
         let commands = self
             .run
@@ -62,13 +62,13 @@ impl Program {
         Some(Program { is_cut: true, ..Program::new(Arc::new(run)) })
     }
 
-    /// Returns a function that makes this program again on another thread.
+    /// Returns a function that rebuilds this program on another thread.
     pub fn for_thread(&self) -> impl FnOnce() -> Program + Send + use<> {
         let (run, is_cut) = (self.run.clone(), self.is_cut);
         move || Program { is_cut, ..Program::new(run) }
     }
 
-    /// Returns the keys that the commands name, each with what they must know of it. A key may come several times.
+    /// Returns the declared keys, each with how much of it must be read. A key may appear several times.
     pub fn keys(&self) -> impl Iterator<Item = (&Key, Read)> {
         let named = self.steps.iter().flat_map(|step| step.keys().map(|key| (key, step.read())));
         named.chain(self.run.watched.iter().map(|watched| (&watched.key, Read::Presence)))
@@ -83,7 +83,7 @@ impl Program {
         self.commands().any(KeyCommand::may_use_any_key)
     }
 
-    /// Returns the number of the database that has this key of one of the commands.
+    /// Returns the database number of a key that one of the commands uses.
     pub(super) fn database_of(&self, key: &Key) -> u8 {
         let number = BUCKETS_OF_DATABASES.iter().position(|bucket| *bucket == key.bucket());
         number.expect("commands use only keys of databases") as u8
@@ -97,7 +97,7 @@ impl Program {
 impl Step {
     fn parse(command: &Command) -> Result<Step, Reply> {
         let (words, bucket) = (&command.words, command.bucket());
-        let not_for_rounds = || Reply::err("this is no command over keys");
+        let not_for_rounds = || Reply::err("this is not a key command");
         let entry = table::find(&words[0]).ok_or_else(not_for_rounds)?;
         if !entry.takes(words.len()) {
             return Err(wrong_number(entry.name));
@@ -179,7 +179,7 @@ pub fn route(run: &Run) -> Route {
     Route { queue, writes, has_scripts }
 }
 
-/// Whether a command treats each of its keys for itself, so that it gains nothing from meeting others in a queue.
+/// Whether a command handles each of its keys independently, so that it gains nothing from sharing a queue with other runs.
 fn is_plain_command(entry: &Entry, words: &[Bytes]) -> bool {
     match entry.name {
         "set" => !words[3..].iter().any(|option| matches!(&*word(option), "nx" | "xx" | "get" | "keepttl")),

@@ -1,4 +1,4 @@
-//! What a round makes of its runs: their replies, and one write for each key.
+//! Tests the results of a round: the replies of its runs, and one write per key.
 
 use super::*;
 use gramme_core::collection::{Edits, Kind};
@@ -15,7 +15,7 @@ const WRITTEN_MS: u64 = 1000;
 const NOW_MS: u64 = 2000;
 const TAG: u64 = 7;
 
-/// An executor that has locked the keys that its runs declare, and guesses that all others are empty.
+/// An executor that has locked its runs' declared keys, and assumes that all others are missing.
 struct Executor {
     values: BTreeMap<Key, Sibling>,
     conditions: Conditions,
@@ -88,7 +88,7 @@ fn key(name: &str) -> Key {
     Key::new("default", name.as_bytes()).unwrap()
 }
 
-/// Splits a command at its spaces. Single quotes hold a word together.
+/// Splits a command at its spaces, except inside single quotes.
 fn command(line: &str) -> Command {
     let parts = line.split('\'').enumerate();
     let words = parts.flat_map(|(at, part)| match at % 2 {
@@ -315,7 +315,7 @@ fn each_change_of_a_string_becomes_its_operation() {
     assert_eq!((put.ttl_ms, put.expires_ms), (Some(1500), None));
 }
 
-/// Returns the edits of a put, and whether it sets the time to live.
+/// Returns the edits of a put, and whether it sets the TTL.
 fn edits(put: Put) -> (Edits, bool) {
     let Op::Edit { edits, sets_ttl } = put.op else { panic!("{put:?}") };
     (edits, sets_ttl)

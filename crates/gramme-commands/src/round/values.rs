@@ -1,4 +1,4 @@
-//! Where the commands of a round get what keys hold.
+//! The source of values for a round's commands: its locked keys, and lookups at the executor for all others.
 
 use super::Program;
 use crate::Source;
@@ -17,16 +17,16 @@ pub type Locks = BTreeMap<Key, Locked>;
 #[derive(Clone, Debug)]
 pub struct Locked {
     pub primary: Address,
-    /// What the key holds, or why the primary could not read it.
+    /// The key's value, or why the primary could not read it.
     pub grant: Result<Grant, Box<Failure>>,
 }
 
-/// What commands may ask of their executor while they run.
+/// The executor's interface for running commands.
 pub trait Outside {
-    /// Returns what a key that is not locked holds, or a guess at that.
+    /// Returns the value of a key that is not locked yet, which may be a guess.
     fn look_up(&mut self, key: &Key) -> Result<Grant, Box<Failure>>;
 
-    /// Returns how many clients of the executor's node would get a message of this channel.
+    /// Returns how many clients of the executor's node would receive a message on this channel.
     fn subscribers(&mut self, subject: Subject, channel: &Bytes) -> u64;
 }
 
@@ -45,7 +45,7 @@ impl<'v> Values<'v> {
         Values { locks, outside: RefCell::new(outside), looked_up, has_new_keys, failure }
     }
 
-    /// Returns what a client that watches a key sees of it. The round has locked the key before its first command.
+    /// Returns a key's state for WATCH. The round must have locked the key before its first command.
     pub(super) fn watched(&self, key: &Key, now_ms: u64) -> Result<Watched, Box<Failure>> {
         let grant = self.locks[key].grant.as_ref().map_err(Clone::clone)?;
         let has_value = grant.value.as_ref().is_some_and(|value| value.is_live(now_ms));
