@@ -1,10 +1,10 @@
 //! Scripts: EVAL, EVALSHA and their read-only forms.
 //!
-//! A script is one command over keys. What it calls runs on the draft of that command, so it reads its own writes, and nothing is
-//! stored before it ends. It may use keys that it has not declared. It may run several times, and only its last run counts.
+//! A script is a single key command. Its calls run on that command's draft, so it reads its own writes, and nothing is stored before it
+//! ends. It may use undeclared keys. It may run several times, and only its last run counts.
 //!
-//! A script that fails as it would in Redis keeps its earlier writes. One that fails on a limit or a missing feature of Gramme is aborted
-//! and changes nothing, since its author could not expect it to stop there.
+//! A script that fails as it would in Redis keeps its earlier writes. One that hits a limit or a missing feature of Gramme is aborted and
+//! changes nothing, because its author could not have expected it to stop there.
 
 mod cache;
 mod calls;
@@ -35,12 +35,12 @@ pub use watchdog::{Meter, Timer, count_checks};
 pub struct Limits {
     /// Processor time, in milliseconds.
     pub time_ms: u64,
-    /// The elements that one of its commands may visit. Nothing interrupts a command.
+    /// How many elements each of its commands may visit. A running command cannot be interrupted.
     pub visits_max: usize,
     pub meter: Meter,
 }
 
-/// Returns the keys that a script names. The error is the answer for the client.
+/// Returns the keys that a script declares. The error is the reply for the client.
 pub fn keys_among(args: &[Bytes]) -> Result<&[Bytes], Reply> {
     let count = integer(&args[2])?;
     let rest = &args[3..];
@@ -51,7 +51,7 @@ pub fn keys_among(args: &[Bytes]) -> Result<&[Bytes], Reply> {
     }
 }
 
-/// Reads `EVAL script numkeys key... arg...` or one of its kin. With `declared_only` the script may use no other keys than it declares.
+/// Parses `EVAL script numkeys key... arg...` or one of its variants. With `declared_only`, the script may use only its declared keys.
 pub fn parse(
     entry: &Entry,
     args: &[Bytes],
@@ -66,7 +66,7 @@ pub fn parse(
         return Err(Reply::err("Can not execute a script with write flag using *_ro command."));
     }
     let reads_only = !flags.map_or(entry.writes(), |flags| flags.may_write);
-    // A name that cannot be a key, such as an empty one, is only a string for the script.
+    // An invalid key, such as an empty one, is just a string to the script.
     let declared: Rc<[Option<Key>]> = keys.iter().map(|name| Key::new(bucket, name).ok()).collect();
     let rules = Rules { bucket, reads_only, declared_only: declared_only.then(|| declared.clone()) };
     let script = Script { text: body, name: text.name, keys, arguments };
@@ -75,7 +75,7 @@ pub fn parse(
     Ok(KeyCommand::new(declared, Action::Run { looks: Looks::Anything, access, run }))
 }
 
-/// Checks that a script compiles. Returns `None` if the timer is up first. The error is the reply for the client.
+/// Checks that a script compiles. Returns `None` if the timer expires first. The error is the reply for the client.
 pub fn compile(text: &Text, timer: Timer) -> Option<Result<(), Reply>> {
     let body = match shebang::split(&text.source) {
         Ok((_, body)) => body,

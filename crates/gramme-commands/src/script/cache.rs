@@ -1,4 +1,4 @@
-//! Remembers the texts of scripts by their SHA-1.
+//! Caches the source of scripts by SHA-1.
 
 use super::lua::sha1;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Clone, Debug)]
 pub struct Text {
     pub source: Bytes,
-    /// The SHA-1 of the source, in hexadecimal digits.
+    /// The SHA-1 of the source, in hexadecimal.
     pub name: String,
 }
 
@@ -36,7 +36,7 @@ impl ScriptCache {
         self.sources.iter().map(|(name, source)| (&**name, source))
     }
 
-    /// Remembers a script, and forgets the oldest ones if there are too many. Their clients send them again.
+    /// Caches a script, and evicts the oldest ones if the cache is full. Their clients will resend them.
     pub fn keep(&mut self, text: &Text) {
         if self.sources.contains_key(&text.name) {
             return;
@@ -51,6 +51,6 @@ impl ScriptCache {
     }
 }
 
-/// How many scripts a cache remembers, and how many bytes they may have together.
+/// The cache's limits on the number of scripts and on their total size.
 const SCRIPTS_MAX: usize = 10_000;
 const SCRIPT_BYTES_MAX: usize = 16 << 20;

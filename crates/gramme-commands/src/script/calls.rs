@@ -1,4 +1,4 @@
-//! The commands that a script calls. An error that Redis would answer too goes to the script. One that only Gramme has aborts it.
+//! Runs the commands that a script calls. An error that Redis would also return goes to the script; one specific to Gramme aborts it.
 
 mod databases;
 mod queries;
@@ -18,11 +18,11 @@ use std::rc::Rc;
 pub(super) struct Rules {
     pub(super) bucket: &'static str,
     pub(super) reads_only: bool,
-    /// The keys of a script that may use no others.
+    /// The declared keys, if the script may use no others.
     pub(super) declared_only: Option<Rc<[Option<Key>]>>,
 }
 
-/// Runs the commands of one run of a script.
+/// Handles the calls of one execution of a script.
 pub(super) struct Calls<'r> {
     rules: &'r Rules,
     bucket: &'static str,
@@ -77,7 +77,7 @@ impl<'r> Calls<'r> {
             ("ping" | "echo", [text]) => Ok(Reply::Value(text.clone())),
             ("ping", _) => Ok(wrong_number("ping")),
             ("readonly" | "readwrite" | "asking", _) => Ok(Reply::Ok),
-            // No node has the writes of the script yet.
+            // No node has the script's writes yet.
             ("wait", _) => Ok(Reply::Integer(0)),
             ("time", _) => {
                 let ms = draft.now_ms();
@@ -107,7 +107,7 @@ impl<'r> Calls<'r> {
         }
     }
 
-    /// Answers `redis.acl_check_cmd`: whether the permissions of this run allow a command.
+    /// Implements `redis.acl_check_cmd`: whether this run's permissions allow a command.
     pub(super) fn is_allowed(&self, draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Reply, Abort> {
         let Some(entry) = table::find(&words[0]) else {
             return Ok(Reply::err("Invalid command passed to redis.acl_check_cmd()"));
@@ -205,12 +205,12 @@ const FORBIDDEN_IN_REDIS: &str = "acl auth bgrewriteaof bgsave client config deb
 const NEWER_COMMANDS: &str = "delex delifeq digest hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
     hpexpiretime hpttl hsetex httl msetex vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
     xackdel xdelex";
-/// Subcommands of commands over keys that scripts can call in Redis.
+/// Subcommands of key commands that scripts can call in Redis, but not in Gramme.
 const MISSING_SUBCOMMANDS: [(&str, &[&str]); 4] = [
     ("memory", &["doctor", "help", "malloc-stats", "purge", "stats"]),
     ("object", &["freq", "help", "idletime", "refcount"]),
     ("xgroup", &["help"]),
     ("xinfo", &["help"]),
 ];
-/// How many bytes of an unknown command's name are looked at.
+/// How many bytes of an unknown command's name are considered.
 const NAME_BYTES_MAX: usize = 128;

@@ -1,7 +1,7 @@
 //! The libraries that Redis gives to scripts, and Lua's patterns.
 //!
-//! Redis has them in C, where no time limit can interrupt them. Here each loop counts its steps, each buffer has a limit, and nothing
-//! recurses as deeply as its input is nested. Results and error messages are those of Redis 7.2.
+//! Redis implements them in C, where no time limit can interrupt them. Here each loop counts its steps, each buffer has a limit, and
+//! recursion depth never depends on the input. Results and error messages are those of Redis 7.2.
 
 mod bit;
 mod json;

@@ -10,7 +10,7 @@ use gramme_core::bucket::BUCKETS_OF_DATABASES;
 use gramme_wire::resp::Reply;
 
 impl Calls<'_> {
-    /// Changes the database for the rest of the script. That of its connection stays.
+    /// Changes the database for the rest of the script, but not for its connection.
     pub(super) fn select(&mut self, draft: &mut Draft<'_>, number: &Bytes) -> Result<Reply, Abort> {
         let bucket = match integer(number).map(|number| BUCKETS_OF_DATABASES.get(number as usize)) {
             Ok(Some(bucket)) => *bucket,

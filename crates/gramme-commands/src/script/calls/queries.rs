@@ -1,7 +1,7 @@
-//! The commands of a script that only its door can answer, since they ask other nodes: KEYS, SCAN, PUBSUB and the like.
+//! Script calls that only the door can serve, because they query other nodes: KEYS, SCAN, PUBSUB and the like.
 //!
-//! The run ends at the first such call. The door gets the answer, and the script runs again with it. The door sees what is stored, so
-//! the changes of the draft are added here.
+//! The script stops at the first such call. The door gets the reply, and the script reruns with it. The door sees only stored data, so the
+//! draft's changes are applied to its reply here.
 
 use super::{Calls, abort_if_unsupported, failed};
 use crate::glob::Pattern;
@@ -14,11 +14,11 @@ use gramme_core::limits::{DBSIZE_COUNTED_MAX, SCRIPT_QUERIES_MAX};
 use gramme_wire::resp::Reply;
 use std::collections::BTreeSet;
 
-/// Such a command. Between the door and the executor it travels as bytes (`docs/format/wire.md`).
+/// A call that the door must serve. It travels between the executor and the door as bytes (`docs/format/wire.md`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
     pub database: u8,
-    /// At least one, the name in lower case.
+    /// Never empty. The first is the command's name in lower case.
     pub words: Vec<Bytes>,
 }
 
@@ -82,7 +82,7 @@ impl Calls<'_> {
         }
     }
 
-    /// Keys that the draft has created come with the last page.
+    /// Keys that the draft has created are added to the last page.
     pub(super) fn scan(&self, draft: &mut Draft<'_>, arguments: &[Bytes]) -> Result<Reply, Abort> {
         let reply = self.ask(draft, "scan", arguments)?;
         let Some((cursor, names)) = scan_page(&reply) else { return Ok(reply) };
@@ -106,7 +106,7 @@ impl Calls<'_> {
         Ok(Reply::Array(vec![Reply::Text(cursor.to_owned()), Reply::Array(names)]))
     }
 
-    /// The count of a large database is an estimate anyway, so it leaves the draft out.
+    /// A large database's count is an estimate anyway, so it ignores the draft.
     pub(super) fn count_keys(&self, draft: &mut Draft<'_>) -> Result<Reply, Abort> {
         match self.ask(draft, "dbsize", &[])? {
             Reply::Integer(count)
@@ -119,7 +119,7 @@ impl Calls<'_> {
     }
 
     pub(super) fn random_key(&mut self, draft: &mut Draft<'_>) -> Result<Reply, Abort> {
-        // The number makes each call a query of its own.
+        // The counter makes each call a distinct query.
         self.random_keys += 1;
         let mut names = vec![self.ask(draft, "randomkey", &[self.random_keys.to_string().into()])?];
         self.drop_deleted(draft, &mut names);
@@ -148,7 +148,7 @@ impl Calls<'_> {
         names.retain(|name| !key_name(name).is_some_and(is_deleted));
     }
 
-    /// Returns the keys that the draft has given a value, if they match a pattern and have a type.
+    /// Returns the keys that the draft has written, filtered by pattern and type.
     fn written(&self, draft: &Draft<'_>, pattern: &[u8], wanted_type: Option<String>) -> BTreeSet<Bytes> {
         let Ok(pattern) = Pattern::read(pattern) else { return BTreeSet::new() };
         let type_of = |key| {
@@ -164,7 +164,7 @@ impl Calls<'_> {
     }
 }
 
-/// Returns the door's answer. Without one, it ends the run so that the door can get it.
+/// Returns the door's reply to a query. If there is none yet, interrupts the script so that the door can provide it.
 fn answer(draft: &mut Draft<'_>, name: &str, query: Query) -> Result<Reply, Abort> {
     let query = query.encode();
     if let Some((_, reply)) = draft.query_replies.iter().find(|(answered, _)| *answered == query) {

@@ -36,7 +36,7 @@ fn bits(args: &Arguments<'_>, position: usize) -> mlua::Result<i32> {
     Ok((args.number(position)? + (3_u64 << 51) as f64).to_bits() as i32)
 }
 
-/// A negative number of digits asks for upper case.
+/// A negative digit count selects upper case.
 fn to_hex(args: &Arguments<'_>) -> mlua::Result<String> {
     let value = bits(args, 1)?;
     let digits = if args.count() < 2 { 8 } else { bits(args, 2)? };

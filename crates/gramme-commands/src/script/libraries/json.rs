@@ -1,6 +1,6 @@
 //! `cjson` and its settings.
 //!
-//! It is not built on serde_json, since cjson passes strings that are no UTF-8, reads numbers as C does, and has its own error messages.
+//! It does not use serde_json, because cjson accepts strings that are not UTF-8, parses numbers as C does, and has its own error messages.
 
 mod decode;
 mod encode;
@@ -30,7 +30,7 @@ struct Settings {
     keeps_buffer: Switch,
     /// Whether NaN and infinity are written.
     encodes_invalid_numbers: Switch,
-    /// Whether those are read, and hexadecimal numbers, a plus sign and leading zeros.
+    /// Whether NaN and infinity are accepted, along with hexadecimal numbers, a plus sign and leading zeros.
     decodes_invalid_numbers: Switch,
 }
 
@@ -56,7 +56,7 @@ impl Settings {
     };
 }
 
-/// Undoes what the last script has set. In Redis that would last, but here it would then depend on the thread that runs a script.
+/// Resets the settings after a script. In Redis they would persist, but here that would depend on which thread runs the next script.
 pub(in crate::script) fn reset_settings() {
     SETTINGS.with(|settings| settings.set(Settings::DEFAULT));
 }
@@ -110,7 +110,7 @@ fn expect_one(args: &Arguments<'_>) -> mlua::Result<()> {
 
 /// The setting that one argument of a function changes.
 enum Accessor {
-    /// With its least and its greatest value.
+    /// With its minimum and maximum.
     Integer(fn(&mut Settings) -> &mut usize, i32, i32),
     Switch(fn(&mut Settings) -> &mut Switch),
     SwitchOrNull(fn(&mut Settings) -> &mut Switch),

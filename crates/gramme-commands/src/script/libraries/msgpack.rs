@@ -80,13 +80,13 @@ fn write_header<T, E>(
     output.write(&header[..header.len() - unused])
 }
 
-/// Returns at most `limit` values from `offset` on, after the offset of the next one (-1 at the end). If both are 0, it returns all
-/// values and no offset.
+/// Returns the offset of the next value (-1 at the end), followed by at most `limit` values from `offset` on. If both arguments are 0,
+/// returns all values and no offset.
 fn unpack(args: &Arguments<'_>, limit: i32, offset: i32) -> mlua::Result<MultiValue> {
     let (lua, data) = (args.lua, args.string(1)?.as_bytes());
     let length = data.len();
     if offset < 0 || limit < 0 {
-        // Redis names the length as the limit.
+        // Redis reports the length as the limit.
         let message = format!("Invalid request to unpack with offset of {offset} and limit of {length}.");
         return Err(native::error(lua, message));
     }
@@ -109,7 +109,7 @@ fn unpack(args: &Arguments<'_>, limit: i32, offset: i32) -> mlua::Result<MultiVa
     Ok(values)
 }
 
-/// The values in so few bytes are small enough to be built before the memory limit is checked.
+/// Input up to this size is small enough to unpack before the memory limit is checked.
 const UNLIMITED_BYTES_MAX: usize = 4096;
 
 struct Reader<'a> {
@@ -124,7 +124,7 @@ enum Item {
     Map(usize),
 }
 
-/// An array or a map that lacks elements yet.
+/// An array or map that is still missing elements.
 struct Unfinished {
     table: Table,
     is_map: bool,
@@ -148,7 +148,7 @@ impl<'a> Reader<'a> {
                         let why = if is_map { TOO_MANY } else { "in function mp_decode_to_lua_array" };
                         return Err(native::error(self.lua, format!("stack overflow ({why})")));
                     }
-                    // Without a capacity: the length is not to be trusted, and the layout decides what `#` says of an array with nils.
+                    // No preallocation: the length is untrusted, and the table's layout affects what `#` returns for an array with nils.
                     open.push(Unfinished {
                         table: self.lua.create_table()?,
                         is_map,
@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
         Ok(Item::Scalar(Value::String(self.lua.create_string(bytes)?)))
     }
 
-    /// Reads a big-endian number of so many bytes.
+    /// Reads a big-endian integer of `size` bytes.
     fn unsigned(&mut self, size: usize) -> mlua::Result<u64> {
         Ok(self.take(size)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }

@@ -1,6 +1,6 @@
-//! Matches the patterns of Lua 5.1 by backtracking, which may take exponential time. So it counts its steps.
+//! Matches Lua 5.1 patterns by backtracking. That can take exponential time, so it counts its steps.
 //!
-//! Like Lua, it notices a mistake in a pattern only when a match gets that far.
+//! Like Lua, it detects a malformed pattern only when a match reaches the error.
 
 use crate::script::native;
 use crate::script::watchdog::{Abort, Steps};
@@ -12,12 +12,12 @@ pub(super) struct Matcher<'a> {
     lua: &'a Lua,
     text: &'a [u8],
     pattern: &'a [u8],
-    /// Whether the pattern had `^` in front.
+    /// Whether the pattern starts with `^`.
     pub(super) is_anchored: bool,
     state: State,
-    /// Where to go on if the match fails, the latest last.
+    /// The backtracking stack.
     choices: Vec<(State, Choice)>,
-    /// The first `state.captures` count. A pattern has no alternatives, so after backtracking it sets the later ones again.
+    /// Only the first `state.captures` are valid. Patterns have no alternation, so the later ones are set again after backtracking.
     captures: Vec<Capture>,
     steps: Steps<'a>,
 }
@@ -33,7 +33,7 @@ struct State {
 
 #[derive(Clone, Copy)]
 enum Choice {
-    /// A greedy repetition may give bytes back, down to this offset in the text.
+    /// A greedy repetition may shrink, down to this offset in the text.
     Shorter(usize),
     /// A lazy repetition may take another byte. Its class begins at this offset in the pattern.
     Longer(usize),
@@ -47,7 +47,7 @@ pub(super) enum Capture {
 }
 
 impl<'a> Matcher<'a> {
-    /// Without `may_anchor`, a `^` in front is an ordinary character. A zero byte ends a pattern.
+    /// Without `may_anchor`, a leading `^` is an ordinary character. A zero byte ends a pattern.
     pub(super) fn new(lua: &'a Lua, text: &'a [u8], pattern: &'a [u8], may_anchor: bool) -> Matcher<'a> {
         let is_anchored = may_anchor && pattern.starts_with(b"^");
         let pattern = &pattern[usize::from(is_anchored)..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
@@ -116,7 +116,7 @@ impl<'a> Matcher<'a> {
         Ok(text_bytes.is_some())
     }
 
-    /// Matches a class, as often as the character after it asks.
+    /// Matches a character class with its quantifier, if any.
     fn match_repetition(&mut self) -> mlua::Result<bool> {
         let State { in_text: start, in_pattern: class_at, .. } = self.state;
         let class = self.class_at(class_at)?;
@@ -151,7 +151,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Goes back to the latest repetition that can have another length. Returns whether there is one.
+    /// Backtracks to the latest repetition that can match another length. Returns whether there is one.
     fn backtrack(&mut self) -> mlua::Result<bool> {
         while let Some((state, choice)) = self.choices.pop() {
             let in_text = match choice {
@@ -222,7 +222,7 @@ impl<'a> Matcher<'a> {
         self.state.unfinished >> index & 1 == 1
     }
 
-    /// Returns the length of the text from an opening character to the closing one that belongs to it.
+    /// Returns the length of the text from an opening character to its matching closing one.
     fn balanced(&mut self, opening: u8, closing: u8) -> mlua::Result<Option<usize>> {
         let Some(rest) = self.text[self.state.in_text..].strip_prefix(&[opening]) else { return Ok(None) };
         let mut depth = 1;

@@ -1,5 +1,4 @@
-//! The functions of `string` whose C versions can take more than one pass over their arguments. `library.lua` completes `gmatch` and
-//! `gsub`.
+//! Replaces the `string` functions whose C versions can take more than linear time. `library.lua` completes `gmatch` and `gsub`.
 
 use super::pattern::{Capture, Matcher};
 use crate::script::native::{Arguments, define};

@@ -14,7 +14,7 @@ enum Token {
     Invalid(&'static str),
 }
 
-/// A table that is being read, and the place of its next element.
+/// A table that is being parsed, and the index or key of its next element.
 enum Open {
     Array(Table, usize),
     Object(Table, Value),
@@ -27,7 +27,7 @@ struct Decoder<'a> {
     at: usize,
     /// Where the last token begins, or where it is invalid.
     token_at: usize,
-    /// A string whose escapes are being replaced.
+    /// The buffer for unescaping a string.
     unescaped: Vec<u8>,
     steps: Steps<'a>,
 }
@@ -117,7 +117,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// Returns the key that this token is, and reads its colon.
+    /// Returns this token as an object key, and consumes the colon after it.
     fn key(&mut self, token: Token) -> mlua::Result<Value> {
         let Token::Scalar(key @ Value::String(_)) = token else {
             return Err(self.expected("object key string", &token));

@@ -38,7 +38,7 @@ pub(super) fn encode(
 }
 
 impl Encoder<'_> {
-    /// Writes a value, but of a table only the opening bracket.
+    /// Writes a scalar, or the opening bracket of a table.
     fn begin(&mut self, value: Value, depth: usize) -> mlua::Result<Option<Open>> {
         self.output.steps.count_value()?;
         match value {
