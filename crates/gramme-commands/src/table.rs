@@ -1,5 +1,5 @@
-//! The table of all commands: how each is checked and run, how COMMAND describes it, and what docs/redis.md says of it. A new
-//! command needs a row in `table/rows.rs` and a function.
+//! The command table: how each command is parsed and run, how COMMAND describes it, and what docs/redis.md says about it. A new command
+//! needs a row in `table/rows.rs` and a function.
 
 #[cfg(test)]
 mod manual;
@@ -17,11 +17,11 @@ use std::sync::LazyLock;
 pub struct Entry {
     /// The name, in lower case.
     pub name: &'static str,
-    /// The number of arguments, including the name. If it is negative, the command takes at least so many.
+    /// The number of arguments, including the name. A negative number means at least that many.
     arity: i64,
     flags: &'static [&'static str],
     keys: Places,
-    /// What a client must be allowed to do.
+    /// The permissions that the command requires.
     pub needs: Needs,
     group: &'static str,
     since: &'static str,
@@ -31,19 +31,19 @@ pub struct Entry {
     pub run: Run,
 }
 
-/// What a client must be allowed to do.
+/// The permissions that a command requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
-    /// Nothing, beyond being a user.
+    /// None, beyond being authenticated.
     Nothing,
     Keys(&'static [Right]),
     Database(Right),
     All(Right),
-    /// It depends on the arguments: the door looks at them.
+    /// They depend on the arguments, which the door checks.
     Arguments,
 }
 
-/// Checks the arguments of a command that are no keys. The error is the reply for the client.
+/// Parses a command's arguments other than keys. The error is the reply for the client.
 pub type Parse = fn(&[Bytes]) -> Result<Action, Reply>;
 
 /// The ways in which commands run.
@@ -51,7 +51,7 @@ pub type Parse = fn(&[Bytes]) -> Result<Action, Reply>;
 pub enum Run {
     /// Runs on keys of the connection's database.
     Keys(Parse),
-    /// The same, but replies WRONGTYPE if a key holds a collection.
+    /// Like `Keys`, but replies WRONGTYPE if a key holds a collection.
     Strings(Parse),
     /// Runs a script, which names its keys among its arguments.
     Script,
@@ -59,7 +59,7 @@ pub enum Run {
     Door,
 }
 
-/// Returns all commands, in order of name.
+/// Returns all commands, sorted by name.
 pub fn all() -> &'static [&'static Entry] {
     static SORTED: LazyLock<Vec<&'static Entry>> = LazyLock::new(|| {
         let mut all: Vec<&Entry> = rows::ROWS.iter().collect();
@@ -76,14 +76,14 @@ pub fn find(name: &[u8]) -> Option<&'static Entry> {
     all.binary_search_by(|entry| entry.name.bytes().cmp(lower())).ok().map(|at| all[at])
 }
 
-/// Returns what to use instead of a Redis command that this door does not have.
+/// Returns what to use instead of a Redis command that Gramme does not support.
 pub fn instead_of(name: &str) -> Option<&'static str> {
     let named = |names: &&str| names.split(' ').any(|one| one.eq_ignore_ascii_case(name));
     refused::REFUSED.iter().find(|(names, _)| named(names)).map(|(_, instead)| *instead)
 }
 
 impl Entry {
-    /// Returns whether the command takes so many arguments.
+    /// Returns whether the command accepts this many arguments.
     pub fn takes(&self, args: usize) -> bool {
         let args = args as i64;
         if self.arity < 0 { args >= -self.arity } else { args == self.arity }
@@ -118,7 +118,7 @@ impl Entry {
         self.flags.contains(&"write")
     }
 
-    /// Returns whether a key that cannot exist is no error, since the command only reads or deletes.
+    /// Returns whether the command only reads or deletes, so that an invalid key counts as missing and is not an error.
     pub fn reads_or_deletes(&self) -> bool {
         self.flags.contains(&"readonly") || matches!(self.name, "del" | "unlink")
     }

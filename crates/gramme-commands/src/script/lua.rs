@@ -1,8 +1,8 @@
-//! Runs the text of a script in Lua 5.1.
+//! Runs a script in Lua 5.1.
 //!
-//! Each thread keeps one Lua state, since a new one costs more than most scripts, and in it the scripts that it has compiled.
-//! `library.lua` bounds the standard library, and `prelude.lua` makes all that scripts share read-only. A state that has run out of memory
-//! or stack is thrown away.
+//! Each thread keeps one Lua state with its compiled scripts, because creating a state costs more than most scripts. `library.lua` bounds
+//! the standard library, and `prelude.lua` makes everything that scripts share read-only. A state that has run out of memory or stack is
+//! discarded.
 
 mod compiled;
 mod host;
@@ -31,7 +31,7 @@ pub(super) struct Script {
     pub(super) arguments: Vec<Bytes>,
 }
 
-/// What a script asks about a command, which has at least a name.
+/// A script's request to run a command, or to check its permission. The words include at least the name.
 pub(super) enum Request<'w> {
     Run(&'w [Bytes]),
     IsAllowed(&'w [Bytes]),
@@ -46,15 +46,15 @@ struct Engine {
     compiled: CompiledScripts,
 }
 
-/// Returns the SHA-1 of a text in hexadecimal digits, by which clients name scripts.
+/// Returns the hexadecimal SHA-1 of a text, which is how clients refer to scripts.
 pub(super) fn sha1(text: &[u8]) -> String {
     let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, text);
     let digits = digest.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
 }
 
-/// Runs a script. An ordinary Lua error is a reply like any other. After an abort the caller must discard the script's writes.
-/// `seed` is that of `math.random`. It stays the same if the script runs again, so that it asks for the same keys.
+/// Runs a script. An ordinary Lua error is returned as a reply. After an abort, the caller must discard the script's writes. `seed` seeds
+/// `math.random`, and stays the same across reruns so that the script uses the same keys.
 pub(super) fn run(script: &Script, seed: u64, timer: Timer, call: Call<'_>) -> Result<Reply, Abort> {
     with_engine(timer, seed, |engine| engine.run(script, call))
 }
@@ -101,7 +101,7 @@ impl Engine {
     fn function(&mut self, script: &Script) -> mlua::Result<Result<Function, Reply>> {
         let lua = &self.lua;
         if let Some(function) = self.compiled.get(lua, script)? {
-            // As often as the compiler would, so that the simulator's time does not depend on the cache.
+            // Check the time as often as the compiler would, so that the simulator's time does not depend on the cache.
             if script.text.len() > COMPILE_PIECE_BYTES {
                 script.text.chunks(COMPILE_PIECE_BYTES).try_for_each(|_| watchdog::check_time())?;
             }
@@ -144,7 +144,8 @@ impl Engine {
     }
 }
 
-/// Answers `redis.call`, `redis.pcall` or `redis.acl_check_cmd`. Returns the reply, and the protocol by which the script reads it.
+/// Implements `redis.call`, `redis.pcall` and `redis.acl_check_cmd`. Returns the reply, and the protocol version in which the script sees
+/// it.
 fn command(lua: &Lua, mut values: MultiValue, call: Call<'_>) -> mlua::Result<(Reply, Version)> {
     let only_asks = values.front() == Some(&host::IS_ALLOWED) && values.pop_front().is_some();
     let reply = match Conversion::new(lua, Version::Resp2).arguments(&values)? {

@@ -1,4 +1,4 @@
-//! Lets functions that are written in Rust check their arguments and fail as those of Lua's C libraries do.
+//! Helpers for Lua functions written in Rust, so that they check their arguments and fail like Lua's C libraries.
 
 use super::watchdog::{self, Abort};
 use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
@@ -35,7 +35,7 @@ pub(super) fn error_value(lua: &Lua, caught: Value) -> mlua::Result<Value> {
         Some(ScriptError::Message(text)) => lua.create_string(text).map(Value::String),
         Some(ScriptError::Reply(text)) => lua.create_table_from([("err", &**text)]).map(Value::Table),
         None => match Abort::caused_by(&error) {
-            // The script has recursed too deeply, and the last call happened to be one of mlua.
+            // The script has recursed too deeply, and the last call happened to be in mlua.
             Abort::Unsupported(why) if why.ends_with("stack overflow") => {
                 lua.create_string(why.trim_start_matches("runtime error: ")).map(Value::String)
             }
@@ -95,7 +95,7 @@ impl Arguments<'_> {
         string.ok_or_else(|| self.wrong_type(position, "string"))
     }
 
-    /// Accepts a string that spells a number too.
+    /// Accepts a numeric string too.
     pub(super) fn number(&self, position: usize) -> mlua::Result<f64> {
         to_number(self.lua, self.value(position))?.ok_or_else(|| self.wrong_type(position, "number"))
     }
@@ -141,7 +141,7 @@ pub(super) fn to_number(lua: &Lua, value: &Value) -> mlua::Result<Option<f64>> {
     }
 }
 
-/// Converts as C does on x86-64, where NaN and numbers out of range give the least integer.
+/// Converts as C does on x86-64, where NaN and out-of-range numbers give `i64::MIN`.
 pub(super) fn truncate(number: f64) -> i64 {
     if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
 }
@@ -160,5 +160,5 @@ const SCRIPT_SOURCE: &str = "user_script";
 const OWN_SOURCE: &str = "gramme";
 /// Our own functions nest less deeply than this.
 const FRAMES_SEARCHED: usize = 12;
-/// Parsing a longer string is worth a look at the clock.
+/// Parsing a longer string takes long enough to justify checking the timer.
 const LONG_NUMBER_BYTES: usize = 256;

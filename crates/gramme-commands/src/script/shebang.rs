@@ -1,4 +1,4 @@
-//! Reads the optional first line of a script: `#!lua flags=no-writes,allow-oom`.
+//! Parses the optional first line of a script: `#!lua flags=no-writes,allow-oom`.
 
 use bytes::Bytes;
 use gramme_wire::resp::Reply;
@@ -8,7 +8,7 @@ pub(super) struct Flags {
     pub(super) may_write: bool,
 }
 
-/// Returns the flags if the script has such a line, and its Lua text. That keeps the newline, so that line numbers are right.
+/// Returns the flags, if the script has a shebang, and its Lua source. The source keeps the newline, so that line numbers are right.
 pub(super) fn split(source: &Bytes) -> Result<(Option<Flags>, Bytes), Reply> {
     if !source.starts_with(b"#!") {
         return Ok((None, source.clone()));

@@ -1,18 +1,18 @@
-//! Aborts the script that runs on this thread: when its time is up, or when it needs something that only Gramme lacks.
+//! Aborts the script on this thread when it runs out of time or memory, or needs something that Redis has and Gramme lacks.
 //!
-//! An abort is no Lua error. The script cannot catch it, and its writes are discarded.
+//! An abort is not a Lua error: the script cannot catch it, and its writes are discarded.
 //!
-//! The simulator measures time in checks, so their number depends on the script and not on what ran before it.
+//! The simulator measures time by counting checks, so their number must depend only on the script, and not on what ran before it.
 
 use gramme_core::limits::SCRIPT_MEMORY_BYTES_MAX;
 use gramme_wire::resp::Reply;
 use mlua::{HookTriggers, Lua, LuaString, VmState};
 use std::cell::{Cell, RefCell};
 
-/// Says whether a script's time is up. The server measures processor time, and the simulator counts the calls.
+/// Returns whether a script's time is up. The server measures CPU time, and the simulator counts the calls.
 pub type Timer = Box<dyn FnMut() -> bool>;
 
-/// Starts a timer for so many milliseconds.
+/// Starts a timer for the given number of milliseconds.
 pub type Meter = fn(u64) -> Timer;
 
 /// Starts a timer that counts checks, so that a script takes the same time in every run of the simulator.
@@ -50,13 +50,13 @@ impl Abort {
                 SCRIPT_MEMORY_BYTES_MAX >> 20
             )),
             Abort::UndeclaredKey => Reply::Error(
-                "NOPERM a user with rights on some keys must name those of a script in KEYS, so it was ended and changed nothing".into(),
+                "NOPERM a user with permissions on only some keys must declare a script's keys in KEYS, so it was ended and changed nothing".into(),
             ),
             Abort::Unsupported(why) => Reply::err(format_args!("the script was ended and changed nothing: {why}")),
         }
     }
 
-    /// Returns the abort for an error of mlua that is not the script's to catch.
+    /// Returns the abort for an mlua error that the script must not catch.
     pub(super) fn caused_by(error: &mlua::Error) -> Abort {
         match error {
             mlua::Error::MemoryError(_) => Abort::Memory,
@@ -92,13 +92,13 @@ pub(super) fn watch_script(lua: &Lua) -> mlua::Result<()> {
     check_every(lua, INSTRUCTIONS)
 }
 
-/// What the state holds already, such as other compiled scripts, does not count.
+/// Memory that the state already uses, such as other compiled scripts, does not count.
 fn limit_memory(lua: &Lua) -> mlua::Result<()> {
     lua.set_memory_limit(lua.used_memory() + SCRIPT_MEMORY_BYTES_MAX).map(drop)
 }
 
-/// Runs a conversion whose size is bounded and that calls no Lua code, and checks the memory limit afterwards. Under a limit mlua
-/// makes a protected call for each value that it creates, which costs more than the value.
+/// Runs a conversion of bounded size that calls no Lua code, and checks the memory limit afterwards. With a limit set, mlua makes a
+/// protected call for each value that it creates, which costs more than creating the value.
 pub(super) fn limit_afterwards<T>(lua: &Lua, convert: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
     let limit = lua.set_memory_limit(0)?;
     let result = convert();
@@ -126,7 +126,7 @@ pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
 
 pub(super) fn check_time() -> mlua::Result<()> {
     let is_up = TIMER.with_borrow_mut(|timer| timer.as_mut().is_some_and(|is_up| is_up()));
-    // An earlier abort stands. It is raised again in case a full stack has replaced its error.
+    // An earlier abort stands. It is raised again in case a stack overflow has replaced its error.
     if is_up || ABORT.with_borrow(Option::is_some) { Err(Abort::Time.raise()) } else { Ok(()) }
 }
 
@@ -200,9 +200,9 @@ const STEPS_PER_VALUE: usize = 32;
 const BYTES_PER_STEP: usize = 32;
 /// The instructions between two checks.
 const INSTRUCTIONS: u32 = 100;
-/// One instruction that joins, compares or parses long strings takes milliseconds. So a script that may have such strings is checked
-/// more often.
+/// A single instruction that concatenates, compares or parses long strings takes milliseconds. So a script that may have such strings is
+/// checked more often.
 const LARGE_ALLOCATION_INSTRUCTIONS: u32 = 10;
-/// A script may have such strings once the heap has grown by this much between two checks. The size of the heap would not do, since
-/// it includes the code and the garbage of other scripts.
+/// A script may have such strings once the heap has grown by this much between two checks. The heap's total size would not work, since it
+/// includes the code and garbage of other scripts.
 const LARGE_ALLOCATION_BYTES: usize = 256 << 10;

@@ -1,4 +1,4 @@
-//! Checks that the tables of docs/redis.md say the same as the code.
+//! Checks that the tables in docs/redis.md match the code.
 
 use super::refused::REFUSED;
 use super::rows::ROWS;
@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 const MANUAL: &str = include_str!("../../../../docs/redis.md");
 
-/// Returns the table of commands. If commands that follow each other have the same texts, they share a line.
+/// Returns the table of commands. Consecutive commands with the same text share a row.
 fn commands() -> String {
     let mut text = "| command | differences from Redis 7.2 |\n|---|---|\n".to_owned();
     let alike = |a: &Entry, b: &Entry| (a.differs, a.group == "gramme") == (b.differs, b.group == "gramme");

@@ -1,4 +1,4 @@
-//! Where a command has its keys among its arguments.
+//! The positions of a command's keys among its arguments.
 
 use crate::numbers::integer;
 use crate::word;
@@ -9,13 +9,13 @@ pub(super) enum Places {
     Nowhere,
     /// The first, the last (negative: from the end) and the step.
     At(i64, i64, i64),
-    /// Behind their number, which stands here.
+    /// After their count, which is at this position.
     Counted(usize),
-    /// A key to write, the number of those to read, and these.
+    /// A destination key, then the count of the source keys, then those.
     Stored,
-    /// Behind the word STREAMS, with as many ids behind them.
+    /// After the word STREAMS, followed by as many ids.
     Streams,
-    /// First, and behind the option STORE.
+    /// The first argument, and the one after the STORE option.
     Sorted,
 }
 
@@ -29,7 +29,7 @@ impl Places {
         }
     }
 
-    /// Returns the keys, in their order. If their number is wrong there are none, and the command is going to refuse it.
+    /// Returns the keys in order. If their count is invalid there are none, and the command will reject it.
     pub(super) fn among(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> {
         let counted = |at: usize| {
             let count = args

@@ -1,4 +1,4 @@
-//! The commands of Redis that this door does not have, and what to use instead.
+//! The Redis commands that Gramme does not support, and what to use instead.
 
 /// The names of the commands, and the end of a sentence that begins with "instead:".
 #[rustfmt::skip]
@@ -6,21 +6,21 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
     ("fcall fcall_ro function",
         "EVAL, or SCRIPT LOAD and EVALSHA"),
     ("move swapdb",
-        "SELECT the database in each client; a key moves by GET, SELECT, SET and DEL"),
+        "SELECT the database in each client; move a key with GET, SELECT, SET and DEL"),
     ("dump restore restore-asking migrate",
         "gramme export and import, or gramme backup and restore"),
     ("geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore",
-        "keep the places in one value, or in a sorted set by their geohash"),
+        "store the locations in one value, or in a sorted set scored by geohash"),
     ("pfdebug pfselftest",
-        "GET, which returns the registers in the format of Redis"),
+        "GET, which returns the registers in Redis's format"),
     ("failover psync replconf replicaof slaveof sync",
-        "nothing: every node is a master, and copies go by themselves to the others"),
+        "nothing: every node is a master, and replication is automatic"),
     ("bgrewriteaof bgsave lastsave save",
-        "gramme backup; what is acknowledged is on disk already"),
+        "gramme backup; acknowledged writes are already on disk"),
     ("debug monitor",
         "gramme top, gramme doctor, or /metrics over HTTP"),
     ("shutdown",
-        "end the process with SIGTERM"),
+        "stop the process with SIGTERM"),
     ("lolwut module",
         "nothing: there are no modules"),
 ];

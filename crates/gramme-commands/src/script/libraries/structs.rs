@@ -1,4 +1,4 @@
-//! `struct`: packs numbers and strings into bytes by a format, with the sizes of C on a 64-bit little-endian machine.
+//! `struct`: packs numbers and strings into bytes according to a format, with C's sizes on a 64-bit little-endian machine.
 
 use super::RESULTS_MAX;
 use crate::script::native::{self, Arguments, define, to_number, truncate};
@@ -20,7 +20,7 @@ enum Kind {
     Float,
     Double,
     Padding,
-    /// A string of a given length. With the length 0, it is that of the argument, or the number before it.
+    /// A fixed-length string. Length 0 means the argument's length when packing, and the preceding number when unpacking.
     Chars,
     ZeroTerminated,
 }
@@ -80,7 +80,7 @@ impl<'a> Format<'a> {
         Ok(None)
     }
 
-    /// Applies an option that is no field.
+    /// Applies an option that is not a field.
     fn apply(&mut self, option: u8) -> mlua::Result<()> {
         match option {
             b' ' => {}
@@ -105,7 +105,7 @@ impl<'a> Format<'a> {
         Ok(if digits.is_empty() { default } else { number as usize })
     }
 
-    /// Converts the bytes of a number between the format's order and little-endian, padded with zeros or cut to `size`.
+    /// Converts a number's bytes between the format's byte order and little-endian, zero-padded or truncated to `size`.
     fn reorder(&self, bytes: &[u8], size: usize) -> [u8; INTEGER_BYTES_MAX] {
         let mut ordered = [0; INTEGER_BYTES_MAX];
         ordered[..bytes.len()].copy_from_slice(bytes);
@@ -197,7 +197,7 @@ fn unpack(args: &Arguments<'_>) -> mlua::Result<MultiValue> {
     Ok(values)
 }
 
-/// Reads a little-endian number. Bytes beyond the eighth do not count.
+/// Reads a little-endian number, ignoring bytes beyond the eighth.
 fn number(kind: Kind, size: usize, bytes: &[u8; INTEGER_BYTES_MAX]) -> f64 {
     let bits = u64::from_le_bytes(std::array::from_fn(|at| bytes[at]));
     let unused = 64 - 8 * size.clamp(1, 8);

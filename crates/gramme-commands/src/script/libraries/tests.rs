@@ -1,4 +1,4 @@
-//! Scripts give the replies that a real Redis gave.
+//! Compares the replies of scripts with those recorded from a real Redis.
 
 use crate::script::{self, Text};
 use crate::{Draft, Source, table};
@@ -29,7 +29,7 @@ fn eval(source: &str, arguments: &[&str]) -> Reply {
     }
 }
 
-/// Writes a reply as `replies.txt` has it.
+/// Formats a reply as in `replies.txt`.
 fn show(reply: &Reply) -> String {
     match reply {
         Reply::Null => "nil".into(),

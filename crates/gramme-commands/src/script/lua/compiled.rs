@@ -1,10 +1,10 @@
-//! Keeps the compiled functions of the scripts that ran last in one Lua state.
+//! Caches the compiled functions of the most recent scripts in one Lua state.
 
 use super::Script;
 use mlua::{Function, Lua, RegistryKey};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Compiled scripts by their SHA-1. The function of a script has no state but its environment, which each run replaces.
+/// Compiled scripts by SHA-1. A script's function has no state except its environment, which each run replaces.
 #[derive(Default)]
 pub(super) struct CompiledScripts {
     /// Each function with its text. The text is compared, so that a SHA-1 collision cannot run another user's code.
@@ -20,7 +20,7 @@ impl CompiledScripts {
         entry.map(|(_, key)| lua.registry_value(key)).transpose()
     }
 
-    /// Keeps a function, and drops the oldest ones if there are too many.
+    /// Caches a function, and evicts the oldest ones if the cache is full.
     pub(super) fn insert(&mut self, lua: &Lua, script: &Script, function: &Function) -> mlua::Result<()> {
         if script.text.len() > ONE_TEXT_BYTES_MAX || self.functions.contains_key(&script.name) {
             return Ok(());
@@ -41,7 +41,7 @@ impl CompiledScripts {
 
 /// How many compiled scripts a thread keeps.
 pub(super) const SCRIPTS_MAX: usize = 500;
-/// The bytes of their texts together. Compiled code takes a few times as much.
+/// The limit on their total source size. Compiled code takes a few times as much.
 pub(super) const TEXT_BYTES_MAX: usize = 2 << 20;
-/// A longer script is compiled for each run, so that it does not displace all others.
+/// A longer script is compiled for each run, so that it does not evict all others.
 const ONE_TEXT_BYTES_MAX: usize = 256 << 10;

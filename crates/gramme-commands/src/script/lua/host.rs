@@ -1,4 +1,4 @@
-//! What the Lua files get from Rust, and the little state that a script has outside of Lua.
+//! The functions that Rust provides to the Lua files, and the little state that a script has outside of Lua.
 
 use super::{COMPILE_PIECE_BYTES, sha1};
 use crate::REDIS_VERSION;
@@ -17,7 +17,7 @@ thread_local! {
     static VERSION: Cell<Version> = const { Cell::new(Version::Resp2) };
 }
 
-/// As the first argument of `redis.call`, it turns the call into `redis.acl_check_cmd`. No script can make this value.
+/// As the first argument of `redis.call`, turns the call into `redis.acl_check_cmd`. No script can create this value.
 pub(super) const IS_ALLOWED: Value = Value::LightUserData(LightUserData(std::ptr::dangling_mut()));
 
 type Setter = fn(f64);
@@ -37,7 +37,7 @@ pub(super) fn version() -> Version {
     VERSION.get()
 }
 
-/// Returns the argument of the Lua files. Scripts never see this table.
+/// Returns the table that is passed to the Lua files. Scripts never see it.
 pub(super) fn table(lua: &Lua) -> mlua::Result<Table> {
     let host = lua.create_table()?;
     libraries::add_to(lua, &host)?;
@@ -74,7 +74,7 @@ pub(super) fn table(lua: &Lua) -> mlua::Result<Table> {
     Ok(host)
 }
 
-/// Returns a number from 0 to below 1. The generator is POSIX's `lrand48`, so that `math.randomseed` gives the same numbers as in Redis.
+/// Returns a number in [0, 1). The generator is POSIX's `lrand48`, so that `math.randomseed` gives the same numbers as in Redis.
 fn random() -> f64 {
     let state = RANDOM.get().wrapping_mul(0x0005_deec_e66d).wrapping_add(0xb) & ((1 << 48) - 1);
     RANDOM.set(state);

@@ -3,7 +3,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Runs a script whose commands all answer `reply`.
+/// Runs a script whose commands all return `reply`.
 fn run_with(text: &str, seed: u64, time_max: Duration, reply: &Reply) -> Result<Reply, Abort> {
     let text = Bytes::copy_from_slice(text.as_bytes());
     let script = Script { name: sha1(&text), text, keys: Vec::new(), arguments: Vec::new() };
@@ -20,7 +20,7 @@ fn text(text: &'static str) -> Reply {
     Reply::Value(text.into())
 }
 
-/// Returns a statement by itself, and in each way in which a script could catch its error.
+/// Returns a statement by itself, and wrapped in each way that a script could catch its error.
 fn caught(statement: &str) -> [String; 7] {
     [
         statement.to_owned(),
@@ -109,7 +109,7 @@ fn running_out_of_memory_aborts_a_script() {
     assert_eq!(run_with(collect, 0, Duration::from_secs(60), &large), Err(Abort::Memory));
 }
 
-/// Each of these would run for minutes or for ever.
+/// Each of these would run for minutes or forever.
 #[test]
 fn no_library_function_escapes_the_time_limit() {
     let timed = |script: &str| run_with(script, 0, Duration::from_millis(2), &Reply::Ok);
@@ -189,7 +189,7 @@ fn a_script_takes_more_elements_than_fit_on_the_lua_stack() {
     assert_eq!(result, Ok(list));
 }
 
-/// Describes all that a script can reach.
+/// Describes everything that a script can reach.
 const SURVEY: &str = "
     local found = {('x'):upper(), tostring(getmetatable(math)), type(string.len), type(redis.call), #table, #KEYS, cjson.encode({{}})}
     for name, value in pairs(_G) do
@@ -233,7 +233,7 @@ fn a_script_leaves_nothing_behind_for_the_next() {
     }
 }
 
-/// Threads have 2 MiB of stack, and a release build needs less than this one.
+/// Threads have 2 MiB of stack, and a release build needs less stack than this test build.
 #[test]
 fn no_nesting_overflows_the_stack_of_the_thread() {
     let deep = "local t = {} for i = 1, 1e5 do t = {t} end";
@@ -306,7 +306,7 @@ fn the_newest_compiled_scripts_are_kept_within_limits() {
     assert_eq!(eval(fifteen_mib), Ok(Reply::Integer(150)), "compiled scripts take nothing of its memory");
 }
 
-/// Scripts are aborted all the time: to move to a thread, or to wait for the reply of SCAN.
+/// Aborts are routine: they move a script to a thread, or let it wait for the reply to SCAN.
 #[test]
 fn an_aborted_script_leaves_the_others_compiled() {
     assert_eq!(eval("return 1"), Ok(Reply::Integer(1)));
@@ -316,7 +316,7 @@ fn an_aborted_script_leaves_the_others_compiled() {
     assert_eq!(eval("return 1"), Ok(Reply::Integer(1)));
 }
 
-/// Returns the result of a script, and how often it has asked its timer.
+/// Returns the result of a script, and how often it checked its timer.
 fn count_checks(source: &str) -> (Result<Reply, Abort>, u32) {
     let text = Bytes::copy_from_slice(source.as_bytes());
     let script = Script { name: sha1(&text), text, keys: Vec::new(), arguments: Vec::new() };
