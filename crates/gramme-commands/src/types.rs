@@ -1,5 +1,5 @@
-//! The commands over keys, one file per data type. Each function checks the arguments that are no keys, and returns an
-//! [`Action`](crate::Action): what to do with the keys on a draft.
+//! The key commands, one file per data type. Each function parses the arguments other than keys, and returns an [`Action`](crate::Action)
+//! that works on the keys in a draft.
 
 #[cfg(test)]
 mod answers;

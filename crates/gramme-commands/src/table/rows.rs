@@ -1,4 +1,4 @@
-//! The rows of the table, in the order in which the manual shows them.
+//! The rows of the command table, in the order in which docs/redis.md lists them.
 
 use super::Run::{Door, Keys, Script, Strings};
 use super::{Entry, Needs, Places, Run};
@@ -18,17 +18,17 @@ pub(super) const ROWS: &[Entry] = &[
         IN_PARTS, Keys(generic::exists)),
     row("touch", -2, READ_FAST, (ALL, READS), ("generic", "3.2.1", "Returns how many of the keys exist."),
         IN_PARTS, Keys(generic::exists)),
-    row("ttl", 2, READ_FAST, (ONE, READS), ("generic", "1.0.0", "Returns the seconds that a key has left."), "", Keys(expiry::ttl)),
-    row("pttl", 2, READ_FAST, (ONE, READS), ("generic", "2.6.0", "Returns the milliseconds that a key has left."), "", Keys(expiry::pttl)),
-    row("expiretime", 2, READ_FAST, (ONE, READS), ("generic", "7.0.0", "Returns when a key expires, in seconds since 1970."), "", Keys(expiry::expiretime)),
-    row("pexpiretime", 2, READ_FAST, (ONE, READS), ("generic", "7.0.0", "Returns when a key expires, in milliseconds since 1970."), "", Keys(expiry::pexpiretime)),
+    row("ttl", 2, READ_FAST, (ONE, READS), ("generic", "1.0.0", "Returns the time to live of a key in seconds."), "", Keys(expiry::ttl)),
+    row("pttl", 2, READ_FAST, (ONE, READS), ("generic", "2.6.0", "Returns the time to live of a key in milliseconds."), "", Keys(expiry::pttl)),
+    row("expiretime", 2, READ_FAST, (ONE, READS), ("generic", "7.0.0", "Returns when a key expires, as a Unix time in seconds."), "", Keys(expiry::expiretime)),
+    row("pexpiretime", 2, READ_FAST, (ONE, READS), ("generic", "7.0.0", "Returns when a key expires, as a Unix time in milliseconds."), "", Keys(expiry::pexpiretime)),
     row("type", 2, READ_FAST, (ONE, READS), ("generic", "1.0.0", "Returns the type of a key."), "", Keys(generic::kind)),
-    row("object", -2, READ, (SECOND, READS), ("generic", "2.2.3", "Returns how Redis would keep a value."),
-        "ENCODING, as of a value that has just been set.", Keys(generic::object)),
-    row("memory", -2, READ, (SECOND, READS), ("server", "4.0.0", "Estimates the bytes that a key takes."),
-        "USAGE, as one node stores the key.", Keys(generic::memory)),
+    row("object", -2, READ, (SECOND, READS), ("generic", "2.2.3", "Returns the encoding that Redis would use for a value."),
+        "Only ENCODING, which reports the encoding of a newly set value.", Keys(generic::object)),
+    row("memory", -2, READ, (SECOND, READS), ("server", "4.0.0", "Estimates the size of a key in bytes."),
+        "Only USAGE, which reports the key's size on one node.", Keys(generic::memory)),
     row("mget", -2, READ_FAST, (ALL, READS), ("string", "1.0.0", "Returns the string values of one or more keys."),
-        "The values together may have 64 MiB. With more than 65,536 arguments it runs in several atomic parts.", Keys(strings::mget)),
+        "The values may total 64 MiB. With more than 65,536 arguments it runs in several atomic parts.", Keys(strings::mget)),
 
     row("set", -3, WRITE, (ONE, Needs::Arguments), ("string", "1.0.0", "Sets the string value of a key, ignoring its type."), "", Keys(strings::set)),
     row("setex", 4, WRITE, (ONE, WRITES), ("string", "2.0.0", "Sets the string value and the time to live of a key."), "", Keys(strings::setex)),
@@ -42,19 +42,19 @@ pub(super) const ROWS: &[Entry] = &[
 
     row("expire", -3, &["write", "fast"], (ONE, WRITES), ("generic", "1.0.0", "Sets the time to live of a key in seconds."), "", Keys(expiry::expire)),
     row("pexpire", -3, &["write", "fast"], (ONE, WRITES), ("generic", "2.6.0", "Sets the time to live of a key in milliseconds."), "", Keys(expiry::pexpire)),
-    row("expireat", -3, &["write", "fast"], (ONE, WRITES), ("generic", "1.2.0", "Sets when a key expires, in seconds since 1970."), "", Keys(expiry::expireat)),
-    row("pexpireat", -3, &["write", "fast"], (ONE, WRITES), ("generic", "2.6.0", "Sets when a key expires, in milliseconds since 1970."), "", Keys(expiry::pexpireat)),
+    row("expireat", -3, &["write", "fast"], (ONE, WRITES), ("generic", "1.2.0", "Sets when a key expires, as a Unix time in seconds."), "", Keys(expiry::expireat)),
+    row("pexpireat", -3, &["write", "fast"], (ONE, WRITES), ("generic", "2.6.0", "Sets when a key expires, as a Unix time in milliseconds."), "", Keys(expiry::pexpireat)),
     row("persist", 2, &["write", "fast"], (ONE, WRITES), ("generic", "2.2.0", "Removes the time to live of a key."), "", Keys(expiry::persist)),
     row("getex", -2, &["write", "fast"], (ONE, BOTH), ("string", "6.2.0", "Returns the string value of a key, and sets its time to live."), "", Strings(strings::getex)),
 
-    row("incr", 2, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Adds one to the number under a key."), "", Strings(strings::incr)),
-    row("decr", 2, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Subtracts one from the number under a key."), "", Strings(strings::decr)),
-    row("incrby", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Adds to the number under a key."), "", Strings(strings::incrby)),
-    row("decrby", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Subtracts from the number under a key."), "", Strings(strings::decrby)),
-    row("incrbyfloat", 3, WRITE_FAST, (ONE, BOTH), ("string", "2.6.0", "Adds to the number under a key, which may have a fraction."),
-        "0.1 and 0.2 make 0.3. Redis rounds numbers of more than 19 digits, and Gramme none. Hexadecimal numbers must be whole.", Strings(strings::incrbyfloat)),
+    row("incr", 2, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Increments the integer value of a key by one."), "", Strings(strings::incr)),
+    row("decr", 2, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Decrements the integer value of a key by one."), "", Strings(strings::decr)),
+    row("incrby", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Increments the integer value of a key by a number."), "", Strings(strings::incrby)),
+    row("decrby", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Decrements the integer value of a key by a number."), "", Strings(strings::decrby)),
+    row("incrbyfloat", 3, WRITE_FAST, (ONE, BOTH), ("string", "2.6.0", "Increments the floating-point value of a key by a number."),
+        "Uses decimal arithmetic, so 0.1 + 0.2 is 0.3. Unlike Redis, it does not round numbers of more than 19 digits. Hexadecimal numbers must be integers.", Strings(strings::incrbyfloat)),
     row("setnx", 3, WRITE_FAST, (ONE, WRITES), ("string", "1.0.0", "Sets the string value of a key that does not exist."), "", Keys(strings::setnx)),
-    row("getset", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Sets the string value of a key, and returns the one before."), "", Strings(strings::getset)),
+    row("getset", 3, WRITE_FAST, (ONE, BOTH), ("string", "1.0.0", "Sets the string value of a key, and returns the previous one."), "", Strings(strings::getset)),
     row("getdel", 2, &["write", "fast"], (ONE, BOTH), ("string", "6.2.0", "Deletes a key, and returns its string value."), "", Strings(strings::getdel)),
     row("append", 3, WRITE_FAST, (ONE, WRITES), ("string", "2.0.0", "Appends to the string value of a key."), "", Strings(strings::append)),
     row("setrange", 4, WRITE, (ONE, WRITES), ("string", "2.2.0", "Overwrites a part of a string value."), "", Strings(strings::setrange)),
@@ -62,22 +62,22 @@ pub(super) const ROWS: &[Entry] = &[
     row("lcs", -3, READ, (PAIR, READS), ("string", "7.0.0", "Finds the longest common subsequence of two strings."), "", Keys(lcs::lcs)),
 
     row("getbit", 3, READ_FAST, (ONE, READS), ("bitmap", "2.2.0", "Returns a bit of a string value."), BITS, Strings(bitmaps::getbit)),
-    row("setbit", 4, WRITE, (ONE, BOTH), ("bitmap", "2.2.0", "Sets or clears a bit of a string value, and returns the one before."), BITS, Strings(bitmaps::setbit)),
+    row("setbit", 4, WRITE, (ONE, BOTH), ("bitmap", "2.2.0", "Sets or clears a bit of a string value, and returns the previous bit."), BITS, Strings(bitmaps::setbit)),
     row("bitcount", -2, READ, (ONE, READS), ("bitmap", "2.6.0", "Counts the set bits of a string value."), BITS, Strings(bitmaps::bitcount)),
     row("bitpos", -3, READ, (ONE, READS), ("bitmap", "2.8.7", "Finds the first set or clear bit of a string value."), BITS, Strings(bitmaps::bitpos)),
     row("bitop", -4, WRITE, (FROM_SECOND, BOTH), ("bitmap", "2.6.0", "Stores the result of a bitwise operation on strings."), BITS, Keys(bitmaps::bitop)),
-    row("bitfield", -2, WRITE, (ONE, BOTH), ("bitmap", "3.2.0", "Reads and changes integers at any bits of a string value."), BITS, Strings(fields::bitfield)),
-    row("bitfield_ro", -2, READ_FAST, (ONE, READS), ("bitmap", "6.0.0", "Reads integers at any bits of a string value."), BITS, Strings(fields::bitfield_ro)),
+    row("bitfield", -2, WRITE, (ONE, BOTH), ("bitmap", "3.2.0", "Reads and changes integers at any bit offset in a string value."), BITS, Strings(fields::bitfield)),
+    row("bitfield_ro", -2, READ_FAST, (ONE, READS), ("bitmap", "6.0.0", "Reads integers at any bit offset in a string value."), BITS, Strings(fields::bitfield_ro)),
 
     row("pfadd", -2, WRITE_FAST, (ONE, BOTH), ("hyperloglog", "2.8.9", "Adds elements to a HyperLogLog."), UNCACHED, Keys(hyperloglogs::pfadd)),
-    row("pfcount", -2, READ, (ALL, READS), ("hyperloglog", "2.8.9", "Estimates how many different elements were added to HyperLogLogs."), UNCACHED, Keys(hyperloglogs::pfcount)),
-    row("pfmerge", -2, WRITE, (ALL, BOTH), ("hyperloglog", "2.8.9", "Adds the elements of HyperLogLogs to another."), UNCACHED, Keys(hyperloglogs::pfmerge)),
+    row("pfcount", -2, READ, (ALL, READS), ("hyperloglog", "2.8.9", "Estimates how many distinct elements were added to HyperLogLogs."), UNCACHED, Keys(hyperloglogs::pfcount)),
+    row("pfmerge", -2, WRITE, (ALL, BOTH), ("hyperloglog", "2.8.9", "Merges HyperLogLogs into one key."), UNCACHED, Keys(hyperloglogs::pfmerge)),
 
     row("hset", -4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets fields of a hash."), "", Keys(hashes::hset)),
     row("hmset", -4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets fields of a hash."), "", Keys(hashes::hmset)),
-    row("hdel", -3, &["write", "fast"], (ONE, BOTH), ("hash", "2.0.0", "Removes fields of a hash."), "", Keys(hashes::hdel)),
+    row("hdel", -3, &["write", "fast"], (ONE, BOTH), ("hash", "2.0.0", "Removes fields from a hash."), "", Keys(hashes::hdel)),
     row("sadd", -3, WRITE_FAST, (ONE, BOTH), ("set", "1.0.0", "Adds members to a set."), "", Keys(sets::sadd)),
-    row("srem", -3, &["write", "fast"], (ONE, BOTH), ("set", "1.0.0", "Removes members of a set."), "", Keys(sets::srem)),
+    row("srem", -3, &["write", "fast"], (ONE, BOTH), ("set", "1.0.0", "Removes members from a set."), "", Keys(sets::srem)),
     row("hget", 3, READ_FAST, (ONE, READS), ("hash", "2.0.0", "Returns the value of a field."), SORTED, Keys(hashes::hget)),
     row("hmget", -3, READ_FAST, (ONE, READS), ("hash", "2.0.0", "Returns the values of fields."), SORTED, Keys(hashes::hmget)),
     row("hgetall", 2, READ, (ONE, READS), ("hash", "2.0.0", "Returns all fields and values."), SORTED, Keys(hashes::hgetall)),
@@ -92,69 +92,69 @@ pub(super) const ROWS: &[Entry] = &[
     row("sismember", 3, READ_FAST, (ONE, READS), ("set", "1.0.0", "Determines whether a set has a member."), SORTED, Keys(sets::sismember)),
     row("smismember", -3, READ_FAST, (ONE, READS), ("set", "6.2.0", "Determines which members a set has."), SORTED, Keys(sets::smismember)),
     row("srandmember", -2, READ, (ONE, READS), ("set", "1.0.0", "Returns random members of a set."), SORTED, Keys(sets::srandmember)),
-    row("sintercard", -3, READ_COUNTED, (COUNTED, READS), ("set", "7.0.0", "Counts the members that all sets have."), SORTED, Keys(sets::sintercard)),
-    row("sinter", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members that all sets have."), SORTED, Keys(sets::sinter)),
-    row("sunion", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members of all sets."), SORTED, Keys(sets::sunion)),
-    row("sdiff", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the members that only the first set has."), SORTED, Keys(sets::sdiff)),
-    row("hscan", -3, READ, (ONE, READS), ("hash", "2.8.0", "Goes through the fields of a hash."), SCANS, Keys(hashes::hscan)),
-    row("sscan", -3, READ, (ONE, READS), ("set", "2.8.0", "Goes through the members of a set."), SCANS, Keys(sets::sscan)),
-    row("zscan", -3, READ, (ONE, READS), ("sorted-set", "2.8.0", "Goes through the members of a sorted set."), SCANS, Keys(sorted_sets::zscan)),
+    row("sintercard", -3, READ_COUNTED, (COUNTED, READS), ("set", "7.0.0", "Counts the members of the intersection of sets."), SORTED, Keys(sets::sintercard)),
+    row("sinter", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the intersection of sets."), SORTED, Keys(sets::sinter)),
+    row("sunion", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the union of sets."), SORTED, Keys(sets::sunion)),
+    row("sdiff", -2, READ, (ALL, READS), ("set", "1.0.0", "Returns the difference between the first set and the others."), SORTED, Keys(sets::sdiff)),
+    row("hscan", -3, READ, (ONE, READS), ("hash", "2.8.0", "Iterates over the fields of a hash."), SCANS, Keys(hashes::hscan)),
+    row("sscan", -3, READ, (ONE, READS), ("set", "2.8.0", "Iterates over the members of a set."), SCANS, Keys(sets::sscan)),
+    row("zscan", -3, READ, (ONE, READS), ("sorted-set", "2.8.0", "Iterates over the members of a sorted set."), SCANS, Keys(sorted_sets::zscan)),
     row("hsetnx", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Sets a field that does not exist."), "", Keys(hashes::hsetnx)),
-    row("hincrby", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Adds to the number in a field."), "", Keys(hashes::hincrby)),
-    row("hincrbyfloat", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.6.0", "Adds to the number in a field, which may have a fraction."), "", Keys(hashes::hincrbyfloat)),
+    row("hincrby", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.0.0", "Increments the integer value of a field by a number."), "", Keys(hashes::hincrby)),
+    row("hincrbyfloat", 4, WRITE_FAST, (ONE, BOTH), ("hash", "2.6.0", "Increments the floating-point value of a field by a number."), "", Keys(hashes::hincrbyfloat)),
     row("spop", -2, &["write", "fast"], (ONE, BOTH), ("set", "1.0.0", "Removes random members, and returns them."), "", Keys(sets::spop)),
     row("smove", 4, &["write", "fast"], (PAIR, BOTH), ("set", "1.0.0", "Moves a member from one set to another."), "", Keys(sets::smove)),
-    row("sinterstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members that all sets have."), "", Keys(sets::sinterstore)),
-    row("sunionstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members of all sets."), "", Keys(sets::sunionstore)),
-    row("sdiffstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the members that only the first set has."), "", Keys(sets::sdiffstore)),
+    row("sinterstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the intersection of sets."), "", Keys(sets::sinterstore)),
+    row("sunionstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the union of sets."), "", Keys(sets::sunionstore)),
+    row("sdiffstore", -3, WRITE, (ALL, BOTH), ("set", "1.0.0", "Stores the difference between the first set and the others."), "", Keys(sets::sdiffstore)),
 
-    row("zrem", -3, &["write", "fast"], (ONE, BOTH), ("sorted-set", "1.2.0", "Removes members of a sorted set."), "", Keys(sorted_sets::zrem)),
+    row("zrem", -3, &["write", "fast"], (ONE, BOTH), ("sorted-set", "1.2.0", "Removes members from a sorted set."), "", Keys(sorted_sets::zrem)),
     row("zadd", -4, WRITE_FAST, (ONE, BOTH), ("sorted-set", "1.2.0", "Adds members to a sorted set, or changes their scores."), "", Keys(sorted_sets::zadd)),
     row("zcard", 2, READ_FAST, (ONE, READS), ("sorted-set", "1.2.0", "Returns the number of members of a sorted set."), "", Keys(sorted_sets::zcard)),
     row("zscore", 3, READ_FAST, (ONE, READS), ("sorted-set", "1.2.0", "Returns the score of a member."), "", Keys(sorted_sets::zscore)),
     row("zmscore", -3, READ_FAST, (ONE, READS), ("sorted-set", "6.2.0", "Returns the scores of members."), "", Keys(sorted_sets::zmscore)),
-    row("zrank", -3, READ_FAST, (ONE, READS), ("sorted-set", "2.0.0", "Returns the place of a member in the order of scores."), "", Keys(sorted_sets::zrank)),
-    row("zrevrank", -3, READ_FAST, (ONE, READS), ("sorted-set", "2.0.0", "Returns the place of a member in the order of scores, from the highest."), "", Keys(sorted_sets::zrevrank)),
+    row("zrank", -3, READ_FAST, (ONE, READS), ("sorted-set", "2.0.0", "Returns the rank of a member, by ascending score."), "", Keys(sorted_sets::zrank)),
+    row("zrevrank", -3, READ_FAST, (ONE, READS), ("sorted-set", "2.0.0", "Returns the rank of a member, by descending score."), "", Keys(sorted_sets::zrevrank)),
     row("zcount", 4, READ_FAST, (ONE, READS), ("sorted-set", "2.0.0", "Counts the members in a range of scores."), "", Keys(ranges::zcount)),
-    row("zlexcount", 4, READ_FAST, (ONE, READS), ("sorted-set", "2.8.9", "Counts the members in a range of names."), "", Keys(ranges::zlexcount)),
-    row("zrange", -4, READ, (ONE, READS), ("sorted-set", "1.2.0", "Returns the members in a range of places, scores or names."), "", Keys(ranges::zrange)),
-    row("zrevrange", -4, READ, (ONE, READS), ("sorted-set", "1.2.0", "Returns the members in a range of places, from the highest score."), "", Keys(ranges::zrevrange)),
+    row("zlexcount", 4, READ_FAST, (ONE, READS), ("sorted-set", "2.8.9", "Counts the members in a lexicographical range."), "", Keys(ranges::zlexcount)),
+    row("zrange", -4, READ, (ONE, READS), ("sorted-set", "1.2.0", "Returns the members in a range, by rank, by score or lexicographically."), "", Keys(ranges::zrange)),
+    row("zrevrange", -4, READ, (ONE, READS), ("sorted-set", "1.2.0", "Returns the members in a range of ranks, in reverse order."), "", Keys(ranges::zrevrange)),
     row("zrangebyscore", -4, READ, (ONE, READS), ("sorted-set", "1.0.5", "Returns the members in a range of scores."), "", Keys(ranges::zrangebyscore)),
-    row("zrevrangebyscore", -4, READ, (ONE, READS), ("sorted-set", "2.2.0", "Returns the members in a range of scores, from the highest."), "", Keys(ranges::zrevrangebyscore)),
-    row("zrangebylex", -4, READ, (ONE, READS), ("sorted-set", "2.8.9", "Returns the members in a range of names."), "", Keys(ranges::zrangebylex)),
-    row("zrevrangebylex", -4, READ, (ONE, READS), ("sorted-set", "2.8.9", "Returns the members in a range of names, from the last."), "", Keys(ranges::zrevrangebylex)),
+    row("zrevrangebyscore", -4, READ, (ONE, READS), ("sorted-set", "2.2.0", "Returns the members in a range of scores, in reverse order."), "", Keys(ranges::zrevrangebyscore)),
+    row("zrangebylex", -4, READ, (ONE, READS), ("sorted-set", "2.8.9", "Returns the members in a lexicographical range."), "", Keys(ranges::zrangebylex)),
+    row("zrevrangebylex", -4, READ, (ONE, READS), ("sorted-set", "2.8.9", "Returns the members in a lexicographical range, in reverse order."), "", Keys(ranges::zrevrangebylex)),
     row("zrandmember", -2, READ, (ONE, READS), ("sorted-set", "6.2.0", "Returns random members of a sorted set."), "", Keys(sorted_sets::zrandmember)),
-    row("zunion", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members of all sorted sets."), "", Keys(unions::zunion)),
-    row("zinter", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members that all sorted sets have."), "", Keys(unions::zinter)),
-    row("zdiff", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the members that only the first sorted set has."), "", Keys(unions::zdiff)),
-    row("zintercard", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "7.0.0", "Counts the members that all sorted sets have."), "", Keys(unions::zintercard)),
-    row("zincrby", 4, WRITE_FAST, (ONE, BOTH), ("sorted-set", "1.2.0", "Adds to the score of a member."), "", Keys(sorted_sets::zincrby)),
+    row("zunion", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the union of sorted sets."), "", Keys(unions::zunion)),
+    row("zinter", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the intersection of sorted sets."), "", Keys(unions::zinter)),
+    row("zdiff", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "6.2.0", "Returns the difference between the first sorted set and the others."), "", Keys(unions::zdiff)),
+    row("zintercard", -3, READ_COUNTED, (COUNTED, READS), ("sorted-set", "7.0.0", "Counts the members of the intersection of sorted sets."), "", Keys(unions::zintercard)),
+    row("zincrby", 4, WRITE_FAST, (ONE, BOTH), ("sorted-set", "1.2.0", "Increments the score of a member."), "", Keys(sorted_sets::zincrby)),
     row("zpopmin", -2, &["write", "fast"], (ONE, BOTH), ("sorted-set", "5.0.0", "Removes the members with the lowest scores, and returns them."), "", Keys(sorted_sets::zpopmin)),
     row("zpopmax", -2, &["write", "fast"], (ONE, BOTH), ("sorted-set", "5.0.0", "Removes the members with the highest scores, and returns them."), "", Keys(sorted_sets::zpopmax)),
-    row("zremrangebyrank", 4, &["write"], (ONE, BOTH), ("sorted-set", "2.0.0", "Removes the members in a range of places."), "", Keys(ranges::zremrangebyrank)),
+    row("zremrangebyrank", 4, &["write"], (ONE, BOTH), ("sorted-set", "2.0.0", "Removes the members in a range of ranks."), "", Keys(ranges::zremrangebyrank)),
     row("zremrangebyscore", 4, &["write"], (ONE, BOTH), ("sorted-set", "1.2.0", "Removes the members in a range of scores."), "", Keys(ranges::zremrangebyscore)),
-    row("zremrangebylex", 4, &["write"], (ONE, BOTH), ("sorted-set", "2.8.9", "Removes the members in a range of names."), "", Keys(ranges::zremrangebylex)),
-    row("zmpop", -4, &["write", "movablekeys"], (COUNTED, BOTH), ("sorted-set", "7.0.0", "Removes members of the first sorted set that has any, and returns them."), "", Keys(sorted_sets::zmpop)),
-    row("zrangestore", -5, WRITE, (PAIR, BOTH), ("sorted-set", "6.2.0", "Stores the members in a range of places, scores or names."), "", Keys(ranges::zrangestore)),
-    row("zunionstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "2.0.0", "Stores the members of all sorted sets."), "", Keys(unions::zunionstore)),
-    row("zinterstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "2.0.0", "Stores the members that all sorted sets have."), "", Keys(unions::zinterstore)),
-    row("zdiffstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "6.2.0", "Stores the members that only the first sorted set has."), "", Keys(unions::zdiffstore)),
+    row("zremrangebylex", 4, &["write"], (ONE, BOTH), ("sorted-set", "2.8.9", "Removes the members in a lexicographical range."), "", Keys(ranges::zremrangebylex)),
+    row("zmpop", -4, &["write", "movablekeys"], (COUNTED, BOTH), ("sorted-set", "7.0.0", "Removes members from the first non-empty sorted set, and returns them."), "", Keys(sorted_sets::zmpop)),
+    row("zrangestore", -5, WRITE, (PAIR, BOTH), ("sorted-set", "6.2.0", "Stores the members in a range, by rank, by score or lexicographically."), "", Keys(ranges::zrangestore)),
+    row("zunionstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "2.0.0", "Stores the union of sorted sets."), "", Keys(unions::zunionstore)),
+    row("zinterstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "2.0.0", "Stores the intersection of sorted sets."), "", Keys(unions::zinterstore)),
+    row("zdiffstore", -4, &["write", "denyoom", "movablekeys"], (STORED, BOTH), ("sorted-set", "6.2.0", "Stores the difference between the first sorted set and the others."), "", Keys(unions::zdiffstore)),
 
     row("lpush", -3, WRITE_FAST, (ONE, BOTH), ("list", "1.0.0", "Adds items to the left end of a list."), "", Keys(lists::lpush)),
     row("rpush", -3, WRITE_FAST, (ONE, BOTH), ("list", "1.0.0", "Adds items to the right end of a list."), "", Keys(lists::rpush)),
     row("llen", 2, READ_FAST, (ONE, READS), ("list", "1.0.0", "Returns the number of items."), "", Keys(lists::llen)),
     row("lrange", 4, READ, (ONE, READS), ("list", "1.0.0", "Returns the items between two positions."), "", Keys(lists::lrange)),
     row("lindex", 3, READ, (ONE, READS), ("list", "1.0.0", "Returns the item at a position."), "", Keys(lists::lindex)),
-    row("lpos", -3, READ, (ONE, READS), ("list", "6.0.6", "Returns the positions of equal items."), "", Keys(lists::lpos)),
+    row("lpos", -3, READ, (ONE, READS), ("list", "6.0.6", "Returns the positions of matching items."), "", Keys(lists::lpos)),
     row("lpushx", -3, WRITE_FAST, (ONE, BOTH), ("list", "2.2.0", "Adds items to the left end of a list that exists."), "", Keys(lists::lpushx)),
     row("rpushx", -3, WRITE_FAST, (ONE, BOTH), ("list", "2.2.0", "Adds items to the right end of a list that exists."), "", Keys(lists::rpushx)),
     row("lpop", -2, &["write", "fast"], (ONE, BOTH), ("list", "1.0.0", "Removes items from the left end of a list, and returns them."), "", Keys(lists::lpop)),
     row("rpop", -2, &["write", "fast"], (ONE, BOTH), ("list", "1.0.0", "Removes items from the right end of a list, and returns them."), "", Keys(lists::rpop)),
     row("lset", 4, WRITE, (ONE, BOTH), ("list", "1.0.0", "Replaces the item at a position."), "", Keys(lists::lset)),
     row("linsert", 5, WRITE, (ONE, BOTH), ("list", "2.2.0", "Inserts an item before or after another one."), "", Keys(lists::linsert)),
-    row("lrem", 4, &["write"], (ONE, BOTH), ("list", "1.0.0", "Removes equal items."), "", Keys(lists::lrem)),
-    row("ltrim", 4, &["write"], (ONE, BOTH), ("list", "1.0.0", "Removes the items that are not between two positions."), "", Keys(lists::ltrim)),
-    row("lmpop", -4, &["write", "movablekeys"], (COUNTED, BOTH), ("list", "7.0.0", "Removes items from the first list that has any, and returns them."), "", Keys(lists::lmpop)),
+    row("lrem", 4, &["write"], (ONE, BOTH), ("list", "1.0.0", "Removes matching items."), "", Keys(lists::lrem)),
+    row("ltrim", 4, &["write"], (ONE, BOTH), ("list", "1.0.0", "Trims a list to a range of positions."), "", Keys(lists::ltrim)),
+    row("lmpop", -4, &["write", "movablekeys"], (COUNTED, BOTH), ("list", "7.0.0", "Removes items from the first non-empty list, and returns them."), "", Keys(lists::lmpop)),
     row("lmove", 5, WRITE, (PAIR, BOTH), ("list", "6.2.0", "Moves an item from an end of a list to an end of another."), "", Keys(lists::lmove)),
     row("rpoplpush", 3, WRITE, (PAIR, BOTH), ("list", "1.2.0", "Moves the last item of a list to the left end of another."), "", Keys(lists::rpoplpush)),
 
@@ -169,41 +169,41 @@ pub(super) const ROWS: &[Entry] = &[
 
     row("xadd", -5, WRITE_FAST, (ONE, BOTH), ("stream", "5.0.0", "Adds an entry to a stream, and returns its id."), APPENDS, Keys(streams::xadd)),
     row("xtrim", -4, &["write"], (ONE, BOTH), ("stream", "5.0.0", "Removes the first entries of a stream."), TRIMS, Keys(streams::xtrim)),
-    row("xdel", -3, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Removes entries of a stream."), "", Keys(streams::xdel)),
+    row("xdel", -3, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Removes entries from a stream."), "", Keys(streams::xdel)),
     row("xlen", 2, READ_FAST, (ONE, READS), ("stream", "5.0.0", "Returns the number of entries of a stream."), "", Keys(streams::xlen)),
     row("xrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids."), "", Keys(streams::xrange)),
-    row("xrevrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids, from the last."), "", Keys(streams::xrevrange)),
-    row("xread", -4, READ_COUNTED, (Places::Streams, READS), ("stream", "5.0.0", "Returns the entries behind the given ids."), "", Keys(streams::xread)),
+    row("xrevrange", -4, READ, (ONE, READS), ("stream", "5.0.0", "Returns the entries in a range of ids, in reverse order."), "", Keys(streams::xrevrange)),
+    row("xread", -4, READ_COUNTED, (Places::Streams, READS), ("stream", "5.0.0", "Returns the entries after the given ids."), "", Keys(streams::xread)),
     row("xinfo", -2, READ, (SECOND, READS), ("stream", "5.0.0", "Describes a stream, its groups or their consumers."),
-        "The size of the radix tree is an estimate, and a consumer's `idle` is exact to a second.", Keys(streams::xinfo)),
+        "The size of the radix tree is an estimate, and a consumer's `idle` is accurate to one second.", Keys(streams::xinfo)),
     row("xsetid", -3, WRITE_FAST, (ONE, BOTH), ("stream", "5.0.0", "Sets the last id and the counters of a stream."), "", Keys(streams::xsetid)),
     row("xgroup", -2, WRITE, (SECOND, BOTH), ("stream", "5.0.0", "Creates, moves and destroys consumer groups and consumers."), "", Keys(streams::xgroup)),
     row("xreadgroup", -7, &["write", "blocking", "movablekeys"], (Places::Streams, BOTH), ("stream", "5.0.0", "Delivers entries to a consumer of a group."),
         "See Consumer groups.", Keys(streams::xreadgroup)),
     row("xack", -4, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Acknowledges pending entries."), "", Keys(streams::xack)),
     row("xpending", -3, READ, (ONE, READS), ("stream", "5.0.0", "Returns the pending entries of a group."), "", Keys(streams::xpending)),
-    row("xclaim", -6, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Gives pending entries to another consumer."), "", Keys(streams::xclaim)),
-    row("xautoclaim", -6, &["write", "fast"], (ONE, BOTH), ("stream", "6.2.0", "Gives idle pending entries to another consumer."), "", Keys(streams::xautoclaim)),
+    row("xclaim", -6, &["write", "fast"], (ONE, BOTH), ("stream", "5.0.0", "Transfers pending entries to another consumer."), "", Keys(streams::xclaim)),
+    row("xautoclaim", -6, &["write", "fast"], (ONE, BOTH), ("stream", "6.2.0", "Transfers idle pending entries to another consumer."), "", Keys(streams::xautoclaim)),
 
     row("sort_ro", -2, &["readonly", "movablekeys"], (ONE, Needs::Arguments), ("generic", "7.0.0", "Sorts the elements of a list, a set or a sorted set."), SORTS, Keys(sort::sort_ro)),
     row("sort", -2, &["write", "denyoom", "movablekeys"], (Places::Sorted, Needs::Arguments), ("generic", "1.0.0", "Sorts the elements of a list, a set or a sorted set, and may store them."), SORTS, Keys(sort::sort)),
 
-    row("rename", 3, &["write"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key, and overwrites the new one."), "", Keys(generic::rename)),
-    row("renamenx", 3, &["write", "fast"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key if the new one does not exist."), "", Keys(generic::renamenx)),
+    row("rename", 3, &["write"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key, and overwrites the destination."), "", Keys(generic::rename)),
+    row("renamenx", 3, &["write", "fast"], (PAIR, BOTH), ("generic", "1.0.0", "Renames a key if the destination does not exist."), "", Keys(generic::renamenx)),
     row("copy", -3, WRITE, (PAIR, BOTH), ("generic", "6.2.0", "Copies the value of a key to a new key."),
-        "Within a database.", Keys(generic::copy)),
+        "Only within one database.", Keys(generic::copy)),
     row("flushdb", -1, &["write"], (NONE, Needs::Database(Write)), ("server", "1.0.0", "Removes all keys from the database."),
         FLUSHES, Door),
     row("flushall", -1, &["write"], (NONE, Needs::All(Write)), ("server", "1.0.0", "Removes all keys from all databases."),
         FLUSHES, Door),
-    row("scan", -2, READ, (NONE, Needs::Arguments), ("generic", "2.8.0", "Goes through the keys of the database."),
-        "Any node can go on from a cursor. A call may answer more keys than COUNT, each of them once in a scan.", Door),
+    row("scan", -2, READ, (NONE, Needs::Arguments), ("generic", "2.8.0", "Iterates over the keys of the database."),
+        "A cursor works on any node. A call may return more keys than COUNT, and a scan returns each key once.", Door),
     row("keys", 2, READ, (NONE, Needs::Arguments), ("generic", "1.0.0", "Returns all keys that match a pattern."),
-        "The keys together may have 64 MiB, counting 64 bytes more for each.", Door),
+        "The keys may total 64 MiB, counting 64 bytes of overhead for each.", Door),
     row("randomkey", 1, READ, (NONE, Needs::Database(Read)), ("generic", "1.0.0", "Returns a random key."),
         "Not every key is equally likely.", Door),
     row("dbsize", 1, READ, (NONE, Needs::Database(Read)), ("server", "1.0.0", "Returns the number of keys in the database, counted or estimated."),
-        "Exact up to 10,000 keys (but for what changes meanwhile); beyond, an estimate from some of the partitions, within a few percent.", Door),
+        "Exact up to 10,000 keys, apart from concurrent changes. Above that, an estimate from a sample of partitions, within a few percent.", Door),
 
     row("multi", 1, QUEUES, (NONE, FREE), ("transactions", "1.2.0", "Starts a transaction: the commands that follow are queued."),
         TRANSACTIONS, Door),
@@ -211,24 +211,24 @@ pub(super) const ROWS: &[Entry] = &[
         TRANSACTIONS, Door),
     row("discard", 1, QUEUES, (NONE, FREE), ("transactions", "2.0.0", "Discards a transaction."),
         TRANSACTIONS, Door),
-    row("watch", -2, QUEUES, (ALL, READS), ("transactions", "2.2.0", "Has the next EXEC do nothing if one of the keys has changed by then."),
+    row("watch", -2, QUEUES, (ALL, READS), ("transactions", "2.2.0", "Aborts the next EXEC if one of the keys changes before it."),
         TRANSACTIONS, Door),
     row("unwatch", 1, QUEUES, (NONE, FREE), ("transactions", "2.2.0", "Forgets the watched keys."),
         TRANSACTIONS, Door),
 
     row("eval", -3, SCRIPTS, (NONE, Needs::Arguments), ("scripting", "2.6.0", "Runs a Lua script."),
         RUNS, Script),
-    row("evalsha", -3, SCRIPTS, (NONE, Needs::Arguments), ("scripting", "2.6.0", "Runs a Lua script that the node remembers."),
+    row("evalsha", -3, SCRIPTS, (NONE, Needs::Arguments), ("scripting", "2.6.0", "Runs a cached Lua script."),
         RUNS, Script),
-    row("eval_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a Lua script that only reads."),
+    row("eval_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a read-only Lua script."),
         RUNS, Script),
-    row("evalsha_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a Lua script that the node remembers and that only reads."),
+    row("evalsha_ro", -3, SCRIPTS_THAT_READ, (NONE, Needs::Arguments), ("scripting", "7.0.0", "Runs a cached, read-only Lua script."),
         RUNS, Script),
     row("script", -2, &["noscript"], (NONE, FREE), ("scripting", "2.6.0", "A container for Lua scripts management commands."),
-        "LOAD, EXISTS, FLUSH and KILL, which ends no script. LOAD and FLUSH reach all nodes. FLUSH needs the permission to write the whole database.", Door),
+        "LOAD, EXISTS, FLUSH and KILL, which never stops a script. LOAD and FLUSH reach all nodes. FLUSH needs the permission to write the whole database.", Door),
 
     row("ping", -1, &["fast"], (NONE, FREE), ("connection", "1.0.0", "Returns the server's liveliness response."),
-        "An error that begins with LOADING until the node can serve.", Door),
+        "Returns a LOADING error until the node is ready.", Door),
     row("echo", 2, ALWAYS_FAST, (NONE, FREE), ("connection", "1.0.0", "Returns the given string."), "", Door),
     row("quit", -1, BEFORE_AUTH, (NONE, FREE), ("connection", "1.0.0", "Closes the connection."), "", Door),
     row("reset", 1, BEFORE_AUTH, (NONE, FREE), ("connection", "6.2.0", "Resets the connection."), "", Door),
@@ -238,65 +238,65 @@ pub(super) const ROWS: &[Entry] = &[
     row("select", 2, ALWAYS_FAST, (NONE, Needs::Arguments), ("connection", "1.0.0", "Changes the selected database."),
         "0 to 15; see Databases.", Door),
     row("hello", -1, BEFORE_AUTH, (NONE, FREE), ("connection", "6.0.0", "Handshakes with the server."),
-        "It says `server gramme`.", Door),
+        "Reports `server gramme`.", Door),
     row("client", -2, &[], (NONE, Needs::Arguments), ("connection", "2.4.0", "A container for client connection commands."),
         "ID, INFO, LIST, KILL, GETNAME, SETNAME, SETINFO, UNBLOCK, REPLY (not in MULTI), NO-EVICT and NO-TOUCH.", Door),
     row("command", -1, ALWAYS, (NONE, FREE), ("server", "2.8.13", "Returns detailed information about all commands."),
-        "COUNT, LIST, INFO, DOCS and GETKEYS, of the commands in this table.", Door),
+        "COUNT, LIST, INFO, DOCS and GETKEYS, for the commands in this table.", Door),
     row("config", -2, &[], (NONE, Needs::All(Metrics)), ("server", "2.0.0", "A container for server configuration commands."),
-        "GET of what tools ask for, such as databases and maxmemory. SET of notify-keyspace-events, and of Redis's encodings, such as hash-max-listpack-entries, which changes nothing.", Door),
+        "GET supports the settings that tools read, such as databases and maxmemory. SET supports notify-keyspace-events, and accepts but ignores Redis's encoding settings, such as hash-max-listpack-entries.", Door),
     row("info", -1, ALWAYS, (NONE, FREE), ("server", "1.0.0", "Returns information and statistics about the server."),
-        "`redis_version:7.2.5`, `server_name:gramme`, and a section Gramme. Its Keyspace has the keys as DBSIZE counts them, up to some seconds ago. After a start it is empty until the node has counted them once.", Door),
+        "`redis_version:7.2.5`, `server_name:gramme`, and a Gramme section. The Keyspace section counts keys as DBSIZE does, and may be a few seconds old. After a start it is empty until the first count.", Door),
     row("slowlog", -2, ALWAYS, (NONE, Needs::All(Admin)), ("server", "2.2.12", "A container for slow log commands."),
         "The last 128 commands that took 100 ms or longer.", Door),
     row("latency", -2, ALWAYS, (NONE, Needs::All(Metrics)), ("server", "2.8.13", "A container for latency diagnostics commands."),
-        "LATEST, HISTORY and RESET, of the same commands.", Door),
+        "LATEST, HISTORY and RESET, for the same commands as SLOWLOG.", Door),
 
     row("time", 1, ALWAYS_FAST, (NONE, FREE), ("server", "2.6.0", "Returns the time."),
-        "The time of the cluster, in whole milliseconds.", Door),
-    row("sentinel", -2, ALWAYS, (NONE, FREE), ("server", "2.8.4", "Tells which node to use."),
+        "The cluster's time, with millisecond resolution.", Door),
+    row("sentinel", -2, ALWAYS, (NONE, FREE), ("server", "2.8.4", "Tells Sentinel clients which node to use."),
         "MASTERS, MASTER, GET-MASTER-ADDR-BY-NAME, SENTINELS, REPLICAS, SLAVES, CKQUORUM and MYID; see When a node dies.", Door),
     row("cluster", -2, &[], (NONE, Needs::Arguments), ("cluster", "3.0.0", "Tells clients in cluster mode where the nodes are."),
         "SLOTS, SHARDS, NODES, INFO, MYID, MYSHARDID, KEYSLOT, COUNTKEYSINSLOT, REPLICAS, SLAVES and LINKS; see Cluster mode.", Door),
-    row("readonly", 1, ALWAYS_FAST, (NONE, FREE), ("cluster", "3.0.0", "Changes nothing: every node answers every key."),
+    row("readonly", 1, ALWAYS_FAST, (NONE, FREE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
         ANSWERS_ALL, Door),
-    row("readwrite", 1, ALWAYS_FAST, (NONE, FREE), ("cluster", "3.0.0", "Changes nothing: every node answers every key."),
+    row("readwrite", 1, ALWAYS_FAST, (NONE, FREE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
         ANSWERS_ALL, Door),
-    row("asking", 1, &["fast"], (NONE, FREE), ("cluster", "3.0.0", "Changes nothing: every node answers every key."),
+    row("asking", 1, &["fast"], (NONE, FREE), ("cluster", "3.0.0", "Has no effect: every node serves every key."),
         ANSWERS_ALL, Door),
-    row("wait", 3, &[], (NONE, FREE), ("generic", "3.0.0", "Waits until so many further nodes have the writes of this connection."),
+    row("wait", 3, &[], (NONE, FREE), ("generic", "3.0.0", "Waits until a given number of replicas have this connection's writes."),
         CONFIRMS, Door),
-    row("waitaof", 4, &["noscript"], (NONE, FREE), ("generic", "7.2.0", "Waits until so many nodes have the writes of this connection on disk."),
+    row("waitaof", 4, &["noscript"], (NONE, FREE), ("generic", "7.2.0", "Waits until a given number of nodes have this connection's writes on disk."),
         CONFIRMS, Door),
     row("role", 1, ALWAYS_FAST, (NONE, FREE), ("server", "2.8.12", "Returns the replication role: a master."), "", Door),
 
-    row("publish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Sends a message to the subscribers of a channel at all nodes."),
+    row("publish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Sends a message to the subscribers of a channel on all nodes."),
         PUBLISHES, Door),
-    row("spublish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Sends a message to those who have subscribed to a channel with SSUBSCRIBE."),
+    row("spublish", 3, &["pubsub", "loading", "stale", "fast"], (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Sends a message to the subscribers of a shard channel."),
         PUBLISHES, Door),
-    row("subscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Listens for messages of channels."),
+    row("subscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Listens for messages on channels."),
         HEARS, Door),
-    row("psubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Listens for messages of all channels that match patterns."),
+    row("psubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "2.0.0", "Listens for messages on all channels that match patterns."),
         HEARS, Door),
-    row("ssubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Listens for messages that SPUBLISH sends."),
+    row("ssubscribe", -2, LISTENS, (NONE, Needs::Arguments), ("pubsub", "7.0.0", "Listens for messages on shard channels."),
         HEARS, Door),
     row("unsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels."),
         HEARS, Door),
     row("punsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "2.0.0", "Stops listening to channels that match patterns."),
         HEARS, Door),
-    row("sunsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "7.0.0", "Stops listening to channels of SPUBLISH."),
+    row("sunsubscribe", -1, UNSUBSCRIBES, (NONE, FREE), ("pubsub", "7.0.0", "Stops listening to shard channels."),
         HEARS, Door),
-    row("pubsub", -2, &["pubsub", "loading", "stale"], (NONE, Needs::Arguments), ("pubsub", "2.8.0", "Tells who has subscribed to what, at all nodes."),
-        "CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB, of all nodes that answer within 100 ms.", Door),
+    row("pubsub", -2, &["pubsub", "loading", "stale"], (NONE, Needs::Arguments), ("pubsub", "2.8.0", "Inspects the subscriptions on all nodes."),
+        "CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB, for all nodes that reply within 100 ms.", Door),
 
     row("gramme.get", -2, READ_FAST, (ONE, READS), ("gramme", OWN, "Returns all siblings of a key with their context."), "", Door),
-    row("gramme.put", -3, WRITE, (ONE, WRITES), ("gramme", OWN, "Writes a value in the place of what a context covers, and returns the new context."), "", Door),
+    row("gramme.put", -3, WRITE, (ONE, WRITES), ("gramme", OWN, "Writes a value that replaces the versions that a context covers, and returns the new context."), "", Door),
     row("gramme.resolve", -5, WRITE, (ONE, WRITES), ("gramme", OWN, "Writes the one value that reconciles the siblings of a context."), "", Door),
-    row("gramme.del", -2, &["write"], (ONE, WRITES), ("gramme", OWN, "Deletes what a context covers, or what is there, and returns the new context."), "", Door),
-    row("gramme.conflicts", -2, READ, (NONE, Needs::Arguments), ("gramme", OWN, "Goes through the keys of a bucket that have several values."), "", Door),
+    row("gramme.del", -2, &["write"], (ONE, WRITES), ("gramme", OWN, "Deletes the versions that a context covers, or else the current ones, and returns the new context."), "", Door),
+    row("gramme.conflicts", -2, READ, (NONE, Needs::Arguments), ("gramme", OWN, "Iterates over the keys of a bucket that have siblings."), "", Door),
     row("gramme.buckets", 1, READ, (NONE, Needs::All(Read)), ("gramme", OWN, "Returns the names of all buckets."), "", Door),
-    row("gramme.explain", -2, &["write"], (NONE, Needs::Arguments), ("gramme", OWN, "Runs a command over keys, and returns its answer with the steps it took."), "", Door),
-    row("gramme.consistency", -1, &["fast"], (NONE, FREE), ("gramme", OWN, "Chooses how many nodes answer this connection: one, quorum, all, a number, or default."), "", Door),
+    row("gramme.explain", -2, &["write"], (NONE, Needs::Arguments), ("gramme", OWN, "Runs a key command, and returns its reply with the steps that it took."), "", Door),
+    row("gramme.consistency", -1, &["fast"], (NONE, FREE), ("gramme", OWN, "Sets this connection's consistency level: one, quorum, all, a number, or default."), "", Door),
 ];
 
 const fn row(
@@ -316,16 +316,16 @@ const IN_PARTS: &str = "With more than 65,536 arguments it runs in several atomi
 const CONFIRMS: &str =
     "The first copy of a write counts as the master, and the others as replicas; see WAIT.";
 const WAITS: &str = "Waiting clients are served in order only within a node; see Queues.";
-const BITS: &str = "A bitmap is as limited as any value: 8,388,608 bits by default; see Bitmaps.";
+const BITS: &str = "A bitmap has the same size limit as any value: 8,388,608 bits by default; see Bitmaps.";
 const UNCACHED: &str = "PFCOUNT does not store its result in the value; see HyperLogLogs.";
-const SORTS: &str = "ALPHA sorts by bytes, whatever the language.";
-const SCANS: &str = "Any node can go on from a cursor; see Scans of collections.";
-const SORTED: &str = "Elements come in the order of their bytes.";
-const APPENDS: &str = "The number in the id of `*` begins at random; see Streams.";
-const TRIMS: &str = "With `~` it removes as many as without, up to LIMIT or 10,000 entries.";
+const SORTS: &str = "ALPHA sorts by bytes, regardless of the locale.";
+const SCANS: &str = "A cursor works on any node; see Scans of collections.";
+const SORTED: &str = "Elements are returned in byte order.";
+const APPENDS: &str = "With `*`, the id's sequence number starts at a random value; see Streams.";
+const TRIMS: &str = "With `~` it still trims exactly, but removes at most LIMIT or 10,000 entries.";
 const SCRIPTS: &[&str] = &["write", "denyoom", "noscript", "movablekeys"];
 const SCRIPTS_THAT_READ: &[&str] = &["readonly", "noscript", "movablekeys"];
-const RUNS: &str = "A script may take 5 s; see Scripts.";
+const RUNS: &str = "A script may run for 5 s; see Scripts.";
 const BLOCKING: &[&str] = &["write", "blocking"];
 const READ_COUNTED: &[&str] = &["readonly", "movablekeys"];
 const READ_FAST: &[&str] = &["readonly", "fast"];
@@ -350,24 +350,24 @@ const ONE: Places = Places::At(1, 1, 1);
 const ALL: Places = Places::At(1, -1, 1);
 const SECOND: Places = Places::At(2, 2, 1);
 const FROM_SECOND: Places = Places::At(2, -1, 1);
-/// Behind their number.
+/// The keys follow their count.
 const COUNTED: Places = Places::Counted(1);
-/// Behind the keys stands a time.
+/// A timeout follows the keys.
 const TIMED: Places = Places::At(1, -2, 1);
-/// Before the number of the keys stands a time.
+/// A timeout, the count of the keys, and the keys.
 const TIMED_COUNTED: Places = Places::Counted(2);
-/// A destination, and the others behind their number.
+/// A destination, the count of the other keys, and those keys.
 const STORED: Places = Places::Stored;
 const PAIR: Places = Places::At(1, 2, 1);
 const PAIRS: Places = Places::At(1, -1, 2);
 
 const PUBLISHES: &str =
-    "Answers how many clients of all nodes got the message, as far as nodes say so within 100 ms.";
+    "Returns the number of receivers on all nodes that reply within 100 ms.";
 const HEARS: &str = "At most once, as in Redis; see Messages.";
-const ANSWERS_ALL: &str = "Changes nothing: every node answers every key.";
+const ANSWERS_ALL: &str = "Has no effect: every node serves every key.";
 const TRANSACTIONS: &str =
-    "A few commands, such as KEYS and FLUSHDB, divide a transaction; see Transactions.";
-const FLUSHES: &str = "Key by key: a large database takes longer than some clients wait, and goes on if they hang up. What is set meanwhile may stay. If some keys cannot be deleted, the error says how many were.";
+    "A few commands, such as KEYS and FLUSHDB, split a transaction; see Transactions.";
+const FLUSHES: &str = "Deletes key by key, which may outlast a client's timeout on a large database, and continues if the client disconnects. Keys written meanwhile may survive. If some keys cannot be deleted, the error says how many were.";
 
 /// The value of `since` for the commands that Redis does not have.
 const OWN: &str = env!("CARGO_PKG_VERSION");

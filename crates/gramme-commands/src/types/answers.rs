@@ -1,4 +1,4 @@
-//! Replies that once differed from those of redis-server 7.2.
+//! Regression tests for replies that used to differ from those of redis-server 7.2.
 
 use super::transcript::{call, expect, with_draft};
 
@@ -28,7 +28,7 @@ fn a_huge_timeout_is_out_of_range() {
 fn zscan_returns_a_small_sorted_set_by_score() {
     with_draft(|draft| {
         expect(draft, &[("ZADD z 3 a 1 c 1 b -2 d", "4"), ("ZSCAN z 0 COUNT 1", "[0 [d -2 b 1 c 1 a 3]]")]);
-        // Redis keeps so many members of this length in order.
+        // Redis returns up to this many members of this length in score order.
         (0..128).for_each(|rank| {
             _ = call(draft, ["ZADD", "long", &rank.to_string(), &format!("{:064}", 999 - rank)])
         });

@@ -1,7 +1,7 @@
-//! The commands of Redis's group "bitmap". They work on strings, whose bit 0 is the highest bit of the first byte.
+//! Bitmap commands. They work on strings, whose bit 0 is the highest bit of the first byte.
 //!
-//! A command that sets bits writes the string even if it has these bits already. They may come from a write that has failed, and is on
-//! one disk only.
+//! A command that sets bits writes the string even if it already has them, because they may come from a failed write that is on only one
+//! disk.
 
 pub(crate) mod fields;
 
@@ -19,7 +19,7 @@ pub(crate) fn getbit(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(Action::look(move |draft| Reply::Integer(bit_at(draft.current(0).bytes(), offset).into())))
 }
 
-/// `SETBIT key offset 0|1`: returns the bit before.
+/// `SETBIT key offset 0|1`: returns the previous bit.
 pub(crate) fn setbit(args: &[Bytes]) -> Result<Action, Reply> {
     let offset = bit_offset(&args[2], 1)?;
     let bit = match &args[3][..] {
@@ -38,7 +38,7 @@ pub(crate) fn setbit(args: &[Bytes]) -> Result<Action, Reply> {
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`.
 pub(crate) fn bitcount(args: &[Bytes]) -> Result<Action, Reply> {
-    // As in Redis, wrong arguments are an error only if there is a key.
+    // As in Redis, invalid arguments are an error only if the key exists.
     let span = if args.len() == 3 { Err(syntax_error()) } else { Span::read(&args[2..]) };
     Ok(Action::look(move |draft| {
         let count = |bytes: &Bytes| {
@@ -152,7 +152,7 @@ struct Span {
 }
 
 impl Span {
-    /// Reads `[start [end [BYTE | BIT]]]`.
+    /// Parses `[start [end [BYTE | BIT]]]`.
     fn read(args: &[Bytes]) -> Result<Span, Reply> {
         if args.len() > 3 {
             return Err(syntax_error());
@@ -193,7 +193,7 @@ fn pieces<'b>(
     Ok(pieces.into_iter().map(|(range, mask)| (range.start, &bytes[range], mask)))
 }
 
-/// Reads an offset that counts in steps of `unit` bits. Redis takes those within a string of 512 MiB.
+/// Parses an offset in units of `unit` bits. Redis accepts offsets within a string of 512 MiB.
 fn bit_offset(text: &[u8], unit: u32) -> Result<u64, Reply> {
     let offset = integer(text).ok().and_then(|steps| u32::try_from(steps).ok()?.checked_mul(unit));
     offset.map(u64::from).ok_or_else(|| Reply::err("bit offset is not an integer or out of range"))
@@ -208,7 +208,7 @@ fn set_bit(bytes: &mut [u8], offset: u64, bit: bool) {
     *byte = if bit { *byte | mask } else { *byte & !mask };
 }
 
-/// Lets `patch` change the string under the command's key, once that has at least so many bits.
+/// Pads the string at the command's key to at least `bits` bits, and lets `patch` change it.
 fn patch_bits(draft: &mut Draft<'_>, bits: u64, patch: impl FnOnce(&mut [u8]) -> Reply) -> Reply {
     let (bytes, max) = (bits.div_ceil(8), VALUE_BYTES_MAX as u64);
     // The bucket's own limit is checked when the command has run.

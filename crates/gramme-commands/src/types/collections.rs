@@ -1,4 +1,4 @@
-//! What the commands of all collections share.
+//! Code shared by the commands of all collection types.
 
 pub(crate) mod joins;
 mod scan;
@@ -15,18 +15,18 @@ use gramme_wire::resp::Reply;
 pub(crate) use scan::scan;
 use std::collections::BTreeSet;
 
-/// Makes the action of a command that only reads collections.
+/// Creates the action of a command that only reads collections.
 pub(crate) fn look(run: impl Fn(&Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
     Action::look(move |draft| run(draft).unwrap_or_else(|refusal| refusal))
 }
 
-/// Makes the action of a command that changes a hash or a set.
+/// Creates the action of a command that changes collections.
 pub(crate) fn change(run: impl Fn(&mut Draft<'_>) -> Result<Reply, Reply> + 'static) -> Action {
     let run = move |draft: &mut Draft<'_>| run(draft).unwrap_or_else(|refusal| refusal);
     Action::Run { looks: Looks::Values, access: Access::Write, run: Box::new(run) }
 }
 
-/// Returns the answer if a command cannot change a collection.
+/// Returns the error reply for a collection that a command cannot change.
 pub(crate) fn unchanged(why: Unchanged) -> Reply {
     match why {
         Unchanged::WrongKind => Reply::Error(WRONG_TYPE.into()),
@@ -34,7 +34,7 @@ pub(crate) fn unchanged(why: Unchanged) -> Reply {
     }
 }
 
-/// Removes elements, and answers how many were there.
+/// Removes elements, and returns how many existed.
 pub(crate) fn remove(draft: &mut Draft<'_>, kind: Kind, names: &[Bytes]) -> Result<Reply, Reply> {
     let before = draft.members(0, kind).map_err(unchanged)?;
     let there = names.iter().filter(|name| before.contains(name));
@@ -47,7 +47,7 @@ pub(crate) fn remove(draft: &mut Draft<'_>, kind: Kind, names: &[Bytes]) -> Resu
     Ok(Reply::Integer((before.len() - left.len()) as i64))
 }
 
-/// Reads `key [count [option]]`, the arguments of a command that chooses elements at random.
+/// Parses `key [count [option]]`, the arguments of a command that chooses random elements.
 pub(crate) fn random(args: &[Bytes], option: &str) -> Result<(Option<i64>, bool), Reply> {
     let count = args.get(2).map(|count| integer(count)).transpose()?;
     if count == Some(i64::MIN) {
@@ -66,7 +66,7 @@ pub(crate) fn random(args: &[Bytes], option: &str) -> Result<(Option<i64>, bool)
     }
 }
 
-/// Returns the names of so many elements, chosen at random. If the count is negative, they may come several times.
+/// Returns the names of `count` random elements. A negative count allows duplicates.
 pub(crate) fn some_of(draft: &Draft<'_>, members: &Elements, count: i64) -> Result<Vec<Bytes>, Reply> {
     let (all, budget) = (members.len(), &draft.budget);
     let below = |end: usize| (draft.random() % end as u64) as usize;
@@ -76,13 +76,13 @@ pub(crate) fn some_of(draft: &Draft<'_>, members: &Elements, count: i64) -> Resu
         budget.check_result(count)?;
         budget.visit(count)?;
         let taken: Vec<Bytes> = (0..count).filter_map(|_| name(below(all))).collect();
-        // Callers look the names up again, and one long name may be there many times.
+        // Callers look the names up again, and one long name may appear many times.
         budget.visit(taken.iter().map(|name| name.len() / VISIT_BYTES).sum())?;
         return Ok(taken);
     }
     budget.visit(all.min(count as usize))?;
     let mut chosen = BTreeSet::new();
-    // Each step chooses among one place more, and takes the new place if the chosen one is taken (Floyd).
+    // Floyd's sampling algorithm: each step draws from one more position, and takes the new position if the drawn one is taken.
     for last in all - all.min(count as usize)..all {
         let place = below(last + 1);
         chosen.insert(if chosen.contains(&place) { last } else { place });
@@ -94,7 +94,7 @@ pub(crate) fn some_of(draft: &Draft<'_>, members: &Elements, count: i64) -> Resu
     Ok(taken)
 }
 
-/// Reads `[LIMIT limit]`: up to where a command counts. 0 means that it counts all.
+/// Parses `[LIMIT limit]`, at which a command stops counting. 0 means no limit.
 pub(crate) fn most(options: &[Bytes]) -> Result<usize, Reply> {
     let mut most = 0;
     for option in options.chunks(2) {
@@ -108,13 +108,13 @@ pub(crate) fn most(options: &[Bytes]) -> Result<usize, Reply> {
     Ok(if most == 0 { usize::MAX } else { most })
 }
 
-/// Reads a number that is at least `min`. `error` is the answer to any other.
+/// Parses an integer that is at least `min`. Anything else gets the reply `error`.
 pub(crate) fn count_of(text: &[u8], min: usize, error: &str) -> Result<usize, Reply> {
     let count = integer(text).ok().and_then(|count| usize::try_from(count).ok());
     count.filter(|&count| count >= min).ok_or_else(|| Reply::err(error))
 }
 
-/// Reads `numkeys key [key...] end [COUNT count]`. `read` tells what the end is.
+/// Parses `numkeys key [key...] end [COUNT count]`, with `parse_end` for the end.
 pub(crate) fn of_several<E>(
     args: &[Bytes],
     read: impl Fn(&Bytes) -> Result<E, Reply>,

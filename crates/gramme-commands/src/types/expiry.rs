@@ -1,4 +1,4 @@
-//! The commands that read or set the time when a key expires.
+//! The commands that read or set a key's expiry.
 
 use crate::Expiry;
 use crate::action::Action;
@@ -7,27 +7,27 @@ use crate::word;
 use bytes::Bytes;
 use gramme_wire::resp::Reply;
 
-/// `TTL key`: answers how many seconds are left.
+/// `TTL key`: returns the remaining seconds.
 pub(crate) fn ttl(_: &[Bytes]) -> Result<Action, Reply> {
     tell(|at, now| (at.saturating_sub(now) + 500) / 1000)
 }
 
-/// `PTTL key`: answers how many milliseconds are left.
+/// `PTTL key`: returns the remaining milliseconds.
 pub(crate) fn pttl(_: &[Bytes]) -> Result<Action, Reply> {
     tell(u64::saturating_sub)
 }
 
-/// `EXPIRETIME key`: answers when the key expires, in seconds since 1970.
+/// `EXPIRETIME key`: returns when the key expires, in Unix seconds.
 pub(crate) fn expiretime(_: &[Bytes]) -> Result<Action, Reply> {
     tell(|at, _| (at + 500) / 1000)
 }
 
-/// `PEXPIRETIME key`: answers when the key expires, in milliseconds since 1970.
+/// `PEXPIRETIME key`: returns when the key expires, in Unix milliseconds.
 pub(crate) fn pexpiretime(_: &[Bytes]) -> Result<Action, Reply> {
     tell(|at, _| at)
 }
 
-/// Answers the result of `time` for the moment when the key expires; -2 if there is no key, and -1 if it never expires.
+/// Replies with `time(expiry, now)`; -2 if the key is missing, and -1 if it never expires.
 fn tell(time: fn(u64, u64) -> u64) -> Result<Action, Reply> {
     Ok(Action::look(move |draft| {
         let held = draft.current(0);
@@ -49,12 +49,12 @@ pub(crate) fn pexpire(args: &[Bytes]) -> Result<Action, Reply> {
     say("pexpire", Clock::Px, args)
 }
 
-/// `EXPIREAT key seconds-since-1970 [NX | XX | GT | LT]`.
+/// `EXPIREAT key unix-time-seconds [NX | XX | GT | LT]`.
 pub(crate) fn expireat(args: &[Bytes]) -> Result<Action, Reply> {
     say("expireat", Clock::ExAt, args)
 }
 
-/// `PEXPIREAT key milliseconds-since-1970 [NX | XX | GT | LT]`.
+/// `PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT]`.
 pub(crate) fn pexpireat(args: &[Bytes]) -> Result<Action, Reply> {
     say("pexpireat", Clock::PxAt, args)
 }
@@ -86,16 +86,16 @@ pub(crate) fn persist(_: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// The conditions under which a command may set the time when a key expires.
+/// The conditions under which a command may set a key's expiry.
 #[derive(Default)]
 struct Only {
-    /// NX: the key has no time to live.
+    /// NX: the key has no TTL.
     new: bool,
-    /// XX: the key has a time to live.
+    /// XX: the key has a TTL.
     known: bool,
-    /// GT: the new time is later than the present one.
+    /// GT: the new expiry is later than the current one.
     longer: bool,
-    /// LT: the new time is earlier than the present one.
+    /// LT: the new expiry is earlier than the current one.
     shorter: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The commands about keys of any type: EXISTS, DEL, TYPE, RENAME, COPY and the like.
+//! The commands for keys of any type: EXISTS, DEL, TYPE, RENAME, COPY and the like.
 
 use crate::Access;
 use crate::action::Action;
@@ -19,7 +19,7 @@ pub(crate) fn exists(_: &[Bytes]) -> Result<Action, Reply> {
     Ok(Action::Run { looks: Looks::Presence, access: Access::Read, run: Box::new(run) })
 }
 
-/// `DEL key [key...]`: answers how many had a value.
+/// `DEL key [key...]`: returns how many existed.
 pub(crate) fn del(_: &[Bytes]) -> Result<Action, Reply> {
     let run =
         |draft: &mut Draft<'_>| Reply::Integer((0..draft.len()).map(|at| i64::from(draft.delete(at))).sum());
@@ -38,7 +38,7 @@ pub fn type_name(kind: Option<Kind>) -> &'static str {
     kind.map_or("string", Kind::name)
 }
 
-/// `OBJECT ENCODING key`: answers the encoding that Redis would choose.
+/// `OBJECT ENCODING key`: returns the encoding that Redis would choose.
 pub(crate) fn object(args: &[Bytes]) -> Result<Action, Reply> {
     match (&*word(&args[1]), args.len()) {
         ("encoding", 3) => Ok(Action::look(|draft| match draft.current(0).value() {
@@ -55,7 +55,7 @@ pub(crate) fn object(args: &[Bytes]) -> Result<Action, Reply> {
     }
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`: answers how many bytes one node stores for the key.
+/// `MEMORY USAGE key [SAMPLES count]`: returns how many bytes one node stores for the key.
 pub(crate) fn memory(args: &[Bytes]) -> Result<Action, Reply> {
     let option = args.get(3).map(word);
     match (&*word(&args[1]), option.as_deref(), args.len()) {
@@ -138,7 +138,7 @@ pub(crate) fn copy(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// A guess of how many bytes a record takes in addition to its key, value, content type and metadata.
+/// An estimate of a record's overhead beyond its key, value, content type and metadata.
 const RECORD_BYTES: usize = 100;
 /// The length up to which Redis stores a value together with its key.
 const EMBEDDED_BYTES_MAX: usize = 44;

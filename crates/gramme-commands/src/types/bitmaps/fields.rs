@@ -72,13 +72,13 @@ enum Write {
 }
 
 impl Step {
-    /// SET returns the number before, and INCRBY the number afterwards.
+    /// SET returns the old value, and INCRBY the new one.
     fn run(&self, bytes: &mut [u8]) -> Reply {
         let before = self.field.get(bytes);
         let wanted = match self.write {
             None => return Reply::Integer(before),
             Some(Write::Set(number)) if self.field.is_signed => i128::from(number),
-            // Redis takes a negative number for a very large one here.
+            // Redis treats a negative number as a very large unsigned one here.
             Some(Write::Set(number)) => i128::from(number.cast_unsigned()),
             Some(Write::Add(by)) => i128::from(before) + i128::from(by),
         };
@@ -96,7 +96,7 @@ struct Field {
 }
 
 impl Field {
-    /// Reads a type such as `i8` or `u16`, and an offset. One that begins with `#` counts in fields.
+    /// Parses a type such as `i8` or `u16`, and an offset. An offset that begins with `#` counts in fields.
     fn read(kind: &[u8], offset: &[u8]) -> Result<Field, Reply> {
         let width = kind.get(1..).and_then(|digits| integer(digits).ok());
         let (is_signed, width) = match (kind.first(), width) {
@@ -137,7 +137,7 @@ impl Field {
     }
 }
 
-/// What becomes of a number that does not fit into its field.
+/// How to handle a number that does not fit into its field.
 #[derive(Clone, Copy)]
 enum Overflow {
     Wrap,

@@ -1,5 +1,5 @@
-//! What the unions, intersections and differences of sets and of sorted sets share. Their cost is known before they start, so one that is
-//! too large is refused at once.
+//! Unions, intersections and differences, shared by sets and sorted sets. Their cost is known in advance, so one that is too large is
+//! refused before it starts.
 
 use crate::Budget;
 use bytes::Bytes;
@@ -35,7 +35,7 @@ pub(crate) fn intersection(budget: &Budget, all: &[Arc<Elements>]) -> Result<Nam
     Ok(common_names(budget, all)?.cloned().collect())
 }
 
-/// Returns how many names all collections have, up to `limit`.
+/// Returns the size of the intersection, up to `limit`.
 pub(crate) fn count_common(budget: &Budget, all: &[Arc<Elements>], limit: usize) -> Result<Reply, Reply> {
     Ok(Reply::Integer(common_names(budget, all)?.take(limit).count() as i64))
 }

@@ -1,4 +1,4 @@
-//! HSCAN, SSCAN and ZSCAN. [`Elements::scan`] has the cursors.
+//! HSCAN, SSCAN and ZSCAN. [`Elements::scan`] implements the cursors.
 
 use super::{look, unchanged};
 use crate::Budget;
@@ -10,13 +10,13 @@ use bytes::Bytes;
 use gramme_core::collection::{Elements, Kind};
 use gramme_wire::resp::Reply;
 
-/// Reads `key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
+/// Parses `key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
 pub(crate) fn scan(args: &[Bytes], kind: Kind) -> Result<Action, Reply> {
     let cursor = read_cursor(&args[2]).ok_or_else(|| Reply::err("invalid cursor"))?;
     let options = Options::read(&args[3..], kind);
     Ok(look(move |draft| {
         let members = draft.members(0, kind).map_err(unchanged)?;
-        // As in Redis, a wrong option is an error only if there is a key.
+        // As in Redis, an invalid option is an error only if the key exists.
         if members.is_empty() {
             return Ok(page(0, Vec::new()));
         }
@@ -24,7 +24,7 @@ pub(crate) fn scan(args: &[Bytes], kind: Kind) -> Result<Action, Reply> {
     }))
 }
 
-/// Reads a cursor as Redis does, where a negative number wraps around.
+/// Parses a cursor as Redis does: a negative number wraps around.
 fn read_cursor(text: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(text).ok()?;
     match text.strip_prefix('-') {
@@ -37,7 +37,7 @@ fn page(next: u64, found: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::Text(next.to_string()), Reply::Array(found)])
 }
 
-/// Returns a small sorted set whole and in the order of scores, as Redis does. Clients rely on that.
+/// Returns all members of a small sorted set in score order, as Redis does. Clients rely on that.
 fn by_score(members: &Elements) -> Option<Vec<&Bytes>> {
     let is_small = !members.is_large()
         || members.len() <= LISTPACK_MEMBERS_MAX
@@ -48,7 +48,7 @@ fn by_score(members: &Elements) -> Option<Vec<&Bytes>> {
 
 struct Options {
     pattern: Pattern,
-    /// How many elements a call looks at.
+    /// How many elements a call examines.
     count: usize,
     with_values: bool,
 }
@@ -99,7 +99,7 @@ impl Options {
     }
 }
 
-/// So many steps of matching a pattern take about as long as the visit of an element.
+/// This many pattern-matching steps take about as long as visiting one element.
 const STEPS_PER_VISIT: usize = 32;
 /// The largest sorted set that Redis keeps as a listpack.
 const LISTPACK_MEMBERS_MAX: usize = 128;
