@@ -1,4 +1,4 @@
-//! The commands of hashes: fields with values under one key. Nodes that change different fields at the same time keep both changes.
+//! Hash commands. Concurrent changes to different fields are all kept.
 
 use super::collections::{self, change, random, remove, scan, some_of, unchanged};
 use crate::action::Action;
@@ -11,12 +11,12 @@ use gramme_core::collection::{Edit, Elements, Kind, To};
 use gramme_wire::resp::Reply;
 use std::sync::Arc;
 
-/// Makes the action of a command that only reads a hash.
+/// Creates the action of a command that only reads a hash.
 fn look(run: impl Fn(&Elements) -> Reply + 'static) -> Action {
     Action::look(move |draft| fields(draft).map_or_else(|refusal| refusal, |fields| run(&fields)))
 }
 
-/// Makes the action of a command that reads all fields of a hash.
+/// Creates the action of a command that reads all fields of a hash.
 fn look_at_all(run: impl Fn(&Elements) -> Reply + 'static) -> Action {
     collections::look(move |draft| {
         let fields = fields(draft)?;
@@ -33,7 +33,7 @@ fn value_of(fields: &Elements, field: &Bytes) -> Reply {
     fields.get(field).map_or(Reply::Null, Reply::Value)
 }
 
-/// Reads `field value [field value...]`.
+/// Parses `field value [field value...]`.
 fn pairs(command: &str, args: &[Bytes]) -> Result<Vec<Edit>, Reply> {
     if !args.len().is_multiple_of(2) {
         return Err(wrong_number(command));
@@ -42,7 +42,7 @@ fn pairs(command: &str, args: &[Bytes]) -> Result<Vec<Edit>, Reply> {
     Ok(args.chunks(2).map(edit).collect())
 }
 
-/// `HSET key field value [field value...]`: answers how many fields are new.
+/// `HSET key field value [field value...]`: returns how many fields are new.
 pub(crate) fn hset(args: &[Bytes]) -> Result<Action, Reply> {
     let list = pairs("hset", &args[2..])?;
     Ok(change(move |draft| {
@@ -73,7 +73,7 @@ pub(crate) fn hsetnx(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `HDEL key field [field...]`: answers how many fields were there.
+/// `HDEL key field [field...]`: returns how many fields existed.
 pub(crate) fn hdel(args: &[Bytes]) -> Result<Action, Reply> {
     let names = args[2..].to_vec();
     Ok(change(move |draft| remove(draft, Kind::Hash, &names)))
@@ -157,7 +157,7 @@ pub(crate) fn hstrlen(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(look(move |fields| Reply::Integer(fields.get(&field).map_or(0, |value| value.len()) as i64)))
 }
 
-/// `HRANDFIELD key [count [WITHVALUES]]`. With a negative count, fields may come several times.
+/// `HRANDFIELD key [count [WITHVALUES]]`. A negative count allows duplicates.
 pub(crate) fn hrandfield(args: &[Bytes]) -> Result<Action, Reply> {
     let (count, with_values) = random(args, "withvalues")?;
     Ok(collections::look(move |draft| {

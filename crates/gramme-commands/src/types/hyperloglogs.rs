@@ -12,7 +12,7 @@ use gramme_wire::resp::Reply;
 
 /// `PFADD key [element...]`: returns whether the key is new or a register has changed.
 ///
-/// It writes the key in any case: the registers may come from a write that has failed, and is on one disk only.
+/// It always writes the key, because the registers may come from a failed write that is on only one disk.
 pub(crate) fn pfadd(args: &[Bytes]) -> Result<Action, Reply> {
     let elements = args[2..].to_vec();
     Ok(Action::change(move |draft| add(draft, &elements).unwrap_or_else(|error| error)))
@@ -33,7 +33,7 @@ fn add(draft: &mut Draft<'_>, elements: &[Bytes]) -> Result<Reply, Reply> {
     let found = read(draft, 0)?;
     let (mut has_changed, mut value) = (found.is_none(), found.unwrap_or_default());
     draft.budget.visit(elements.iter().map(|element| 1 + element.len() / VISIT_BYTES).sum())?;
-    // A search in the sparse encoding is slow, so a long command makes none for an element that it repeats.
+    // Searching the sparse encoding is slow, so a long command skips elements that cannot raise a register further.
     let mut raised = vec![0; if elements.len() > FEW_ELEMENTS { REGISTERS } else { 0 }];
     for (index, rank) in elements.iter().map(|element| estimate::register_of(element)) {
         match raised.get_mut(index) {
@@ -104,7 +104,7 @@ fn corrupt(_: Corrupt) -> Reply {
 }
 
 const FEW_ELEMENTS: usize = 16;
-/// What a pass over the registers of one key counts for.
+/// The cost, in visits, of a pass over one key's registers.
 const VISITS_PER_KEY: usize = 128;
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use gramme_wire::resp::Reply;
 
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`.
 pub(crate) fn lcs(args: &[Bytes]) -> Result<Action, Reply> {
-    // As in Redis, a key of another type is reported before a wrong option.
+    // As in Redis, a key of the wrong type is reported before an invalid option.
     let options = Options::read(&args[3..]);
     Ok(Action::look(move |draft| run(draft, &options).unwrap_or_else(|error| error)))
 }
@@ -72,7 +72,7 @@ impl Match {
     }
 }
 
-/// Returns the matches, the last one first. Of several longest subsequences it finds the same as Redis.
+/// Returns the matches, last first. Among several longest subsequences, it finds the same one as Redis.
 fn matches(first: &[u8], second: &[u8]) -> Vec<Match> {
     let (drops_first, mut matches) = (directions(first, second), Vec::<Match>::new());
     let (mut i, mut j) = (first.len(), second.len());
@@ -91,8 +91,8 @@ fn matches(first: &[u8], second: &[u8]) -> Vec<Match> {
     matches
 }
 
-/// Returns a bit for each pair of prefixes: whether more is in common without the last byte of the first than without that of the
-/// second. Only one row of the usual table of lengths is kept.
+/// Returns a bit for each pair of prefixes: whether dropping the last byte of the first leaves a longer common subsequence than dropping
+/// that of the second. Only one row of the usual table of lengths is kept.
 fn directions(first: &[u8], second: &[u8]) -> Vec<u8> {
     let mut bits = vec![0; (first.len() * second.len()).div_ceil(8)];
     let (mut lengths, mut cell) = (vec![0_u32; second.len()], 0);
@@ -108,7 +108,7 @@ fn directions(first: &[u8], second: &[u8]) -> Vec<u8> {
     bits
 }
 
-/// So many cells of the table take about as long as the visit of an element. The largest table is then that of Redis.
+/// This many table cells take about as long as visiting one element. That also makes the largest table the same as in Redis.
 const CELLS_PER_VISIT: usize = 16;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! The commands of lists: items under one key, in the order in which clients have put them there. Nodes that add items at the same
-//! time keep all of them. What takes items away relies on what it has seen, so each item goes to one client.
+//! List commands. Concurrent pushes are all kept. A pop depends on the items that it has read, so each item goes to only one client.
 
 mod pop;
 
@@ -32,7 +31,7 @@ impl End {
         }
     }
 
-    /// Returns what a command relies on that takes items from this end.
+    /// Returns the read set of a command that pops from this end.
     fn relied_on(self) -> ReliesOn {
         ReliesOn::Index(if self == End::Left { 0 } else { -1 })
     }
@@ -58,7 +57,7 @@ fn gone(name: Bytes) -> Edit {
     Edit { name, to: To::Gone }
 }
 
-/// `LPUSH` and `RPUSH key element [element...]`: answers how long the list is now.
+/// `LPUSH` and `RPUSH key element [element...]`: returns the list's new length.
 pub(crate) fn lpush(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(push(args, End::Left, false))
 }
@@ -89,8 +88,8 @@ fn push(args: &[Bytes], end: End, needs_list: bool) -> Action {
     })
 }
 
-/// Returns the edits that add values at an end, one after the other. `drawn` is a random number that stays the same if the command
-/// runs again. All names share the place of the first one: so the items stay together if others add some at the same time.
+/// Returns the edits that push values at an end, one after another. `random` must stay the same if the command reruns. All names share the
+/// first one's position, so the items stay together even if other clients push concurrently.
 pub(crate) fn added(list: &Elements, end: End, values: &[Bytes], drawn: u64) -> Vec<Edit> {
     let edge = match end {
         End::Left => list.at(0),
@@ -107,7 +106,7 @@ pub(crate) fn added(list: &Elements, end: End, values: &[Bytes], drawn: u64) -> 
     values.iter().enumerate().map(edit).collect()
 }
 
-/// Goes through a list from one end: position, name and value of each item.
+/// Iterates over a list from one end, yielding each item's position, name and value.
 fn from(list: &Elements, end: End) -> Box<dyn Iterator<Item = (usize, Bytes, Bytes)> + '_> {
     let part =
         |from: usize| (from..).zip(list.iter_from(from)).map(|(at, (name, item))| (at, name.clone(), item));
@@ -126,7 +125,7 @@ pub(crate) fn llen(_: &[Bytes]) -> Result<Action, Reply> {
     Ok(look(|list| Ok(Reply::Integer(list.len() as i64))))
 }
 
-/// `LPOS key element [RANK rank] [COUNT count] [MAXLEN length]`: finds equal items. A negative rank counts from the right.
+/// `LPOS key element [RANK rank] [COUNT count] [MAXLEN length]`: finds matching items. A negative rank counts from the right.
 pub(crate) fn lpos(args: &[Bytes]) -> Result<Action, Reply> {
     let (value, mut rank, mut count, mut looks_at) = (args[2].clone(), 1, None, usize::MAX);
     let mut options = args[3..].iter();
@@ -202,7 +201,7 @@ pub(crate) fn lindex(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// Returns the position that an index means, if there is an item.
+/// Converts an index, which may be negative, to a position; `None` if it is out of range.
 fn place(list: &Elements, index: i64) -> Option<usize> {
     let at = if index < 0 { index + list.len() as i64 } else { index };
     usize::try_from(at).ok().filter(|&at| at < list.len())
@@ -224,7 +223,7 @@ pub(crate) fn lset(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `LINSERT key BEFORE|AFTER pivot element`: answers how long the list is now, or -1 if it has no such pivot.
+/// `LINSERT key BEFORE|AFTER pivot element`: returns the list's new length, or -1 if the pivot is not found.
 pub(crate) fn linsert(args: &[Bytes]) -> Result<Action, Reply> {
     let behind = match &*word(&args[2]) {
         "before" => 0,
@@ -251,7 +250,7 @@ pub(crate) fn linsert(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `LREM key count element`: removes so many equal items, from the right if the count is negative, and all if it is 0.
+/// `LREM key count element`: removes `count` matching items, from the right if it is negative, and all if it is 0.
 pub(crate) fn lrem(args: &[Bytes]) -> Result<Action, Reply> {
     let (count, value) = (integer(&args[2])?, args[3].clone());
     let end = if count < 0 { End::Right } else { End::Left };
@@ -267,7 +266,7 @@ pub(crate) fn lrem(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `LTRIM key start stop`: removes the items that are not in between.
+/// `LTRIM key start stop`: removes the items outside the range.
 pub(crate) fn ltrim(args: &[Bytes]) -> Result<Action, Reply> {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
     Ok(change(move |draft| {
@@ -282,5 +281,5 @@ pub(crate) fn ltrim(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// How many items are looked at together, from the right end.
+/// How many items are read at a time when iterating from the right end.
 const AT_ONCE: usize = 256;

@@ -1,5 +1,4 @@
-//! The commands of sets: members without an order under one key. A member stays if somebody has added it, and nobody who had seen
-//! that has removed it.
+//! Set commands. Sets are add-wins: a member stays unless it is removed by a client that has seen its addition.
 
 use super::collections::joins::{Names, count_common, difference, intersection, union};
 use super::collections::{change, look, most, random, remove, scan, some_of, unchanged};
@@ -24,12 +23,12 @@ fn added(names: impl Iterator<Item = Bytes>) -> Vec<Edit> {
     names.map(|name| Edit { name, to: To::Value(Bytes::new()) }).collect()
 }
 
-/// `SADD key member [member...]`: answers how many are new.
+/// `SADD key member [member...]`: returns how many are new.
 pub(crate) fn sadd(args: &[Bytes]) -> Result<Action, Reply> {
     let names = args[2..].to_vec();
     Ok(change(move |draft| {
         let before = members(draft, 0)?.len();
-        // A member that is there is added again: somebody may be removing it elsewhere.
+        // An existing member is added again, so that it survives a concurrent removal.
         draft
             .edit_members(0, Kind::Set, added(names.iter().cloned()), ReliesOn::Nothing)
             .map_err(unchanged)?;
@@ -37,7 +36,7 @@ pub(crate) fn sadd(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `SREM key member [member...]`: answers how many were there.
+/// `SREM key member [member...]`: returns how many existed.
 pub(crate) fn srem(args: &[Bytes]) -> Result<Action, Reply> {
     let names = args[2..].to_vec();
     Ok(change(move |draft| remove(draft, Kind::Set, &names)))
@@ -77,7 +76,7 @@ pub(crate) fn sscan(args: &[Bytes]) -> Result<Action, Reply> {
     scan(args, Kind::Set)
 }
 
-/// `SPOP key [count]`: removes random members, and answers them.
+/// `SPOP key [count]`: removes random members, and returns them.
 pub(crate) fn spop(args: &[Bytes]) -> Result<Action, Reply> {
     if args.len() > 3 {
         return Err(Reply::err("syntax error"));
@@ -98,7 +97,7 @@ pub(crate) fn spop(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `SRANDMEMBER key [count]`. With a negative count, members may come several times.
+/// `SRANDMEMBER key [count]`. A negative count allows duplicates.
 pub(crate) fn srandmember(args: &[Bytes]) -> Result<Action, Reply> {
     if args.len() > 3 {
         return Err(Reply::err("syntax error"));
@@ -129,7 +128,7 @@ pub(crate) fn sdiff(_: &[Bytes]) -> Result<Action, Reply> {
     Ok(joined(difference))
 }
 
-/// `SINTERCARD numkeys key [key...] [LIMIT limit]`: answers how many members all sets have.
+/// `SINTERCARD numkeys key [key...] [LIMIT limit]`: returns the size of the intersection.
 pub(crate) fn sintercard(args: &[Bytes]) -> Result<Action, Reply> {
     let counted = integer(&args[1]).ok().filter(|&count| count > 0);
     let count = counted.ok_or_else(|| Reply::err("numkeys should be greater than 0"))?;
@@ -165,7 +164,7 @@ fn store(join: Join) -> Action {
 
 type Join = fn(&Budget, &[Arc<Elements>]) -> Result<Names, Reply>;
 
-/// Returns the sets of the command's keys from a position on.
+/// Returns the sets at the command's keys, starting at position `from`.
 fn sets(draft: &Draft<'_>, from: usize) -> Result<Vec<Arc<Elements>>, Reply> {
     (from..draft.len()).map(|at| members(draft, at)).collect()
 }

@@ -1,5 +1,5 @@
-//! SORT and SORT_RO: the elements of a list, a set or a sorted set in order. What decides the order, and what is answered, may stand
-//! under other keys, whose names are made of the elements.
+//! SORT and SORT_RO, for lists, sets and sorted sets. The sort weights (BY) and the returned values (GET) may come from other keys, whose
+//! names are built from the elements.
 
 use super::collections::unchanged;
 use super::lists::{End, added};
@@ -24,7 +24,7 @@ pub(crate) fn sort(args: &[Bytes]) -> Result<Action, Reply> {
     let looks = sorting.looks();
     let run = move |draft: &mut Draft<'_>| {
         let found = sorting.run(draft)?;
-        // Redis stores an empty string for what is not there.
+        // Redis stores an empty string for a missing value.
         let items: Vec<Bytes> = found.into_iter().map(Option::unwrap_or_default).collect();
         let count = items.len() as i64;
         draft.delete(1);
@@ -38,7 +38,7 @@ pub(crate) fn sort(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(Action::Run { looks, access: Access::Write, run: Box::new(run) })
 }
 
-/// `SORT_RO`: the same without STORE.
+/// `SORT_RO`: SORT without STORE.
 pub(crate) fn sort_ro(args: &[Bytes]) -> Result<Action, Reply> {
     let sorting = Sorting::read(args)?;
     if sorting.stores { Err(Reply::err("syntax error")) } else { Ok(look(sorting)) }
@@ -55,7 +55,7 @@ fn look(sorting: Sorting) -> Action {
     Action::Run { looks, access: Access::Read, run: Box::new(run) }
 }
 
-/// Returns how the names begin of the keys that a command reads and does not name.
+/// Returns the prefixes of the undeclared keys that a SORT command reads.
 pub fn prefixes(args: &[Bytes]) -> Vec<Bytes> {
     let Ok(Sorting { by, gets, .. }) = Sorting::read(args) else { return Vec::new() };
     let prefix = |place| if let Place::Key { before, .. } = place { Some(before) } else { None };
@@ -63,7 +63,7 @@ pub fn prefixes(args: &[Bytes]) -> Vec<Bytes> {
 }
 
 struct Sorting {
-    /// Where the values are that decide the order; `None` if the elements do so themselves.
+    /// Where to find the sort weights; `None` to sort by the elements themselves.
     by: Option<Place>,
     gets: Vec<Place>,
     offset: i64,
@@ -74,13 +74,13 @@ struct Sorting {
     stores: bool,
 }
 
-/// Where a value stands that belongs to an element.
+/// A BY or GET pattern: where to find the value for an element.
 enum Place {
     /// The element itself: `#`.
     Here,
-    /// Under the key that has the element in the place of `*`; in a field, if the pattern ends with `->field`.
+    /// At the key that results from replacing `*` with the element; in a hash field if the pattern ends with `->field`.
     Key { before: Bytes, behind: Bytes, field: Option<Bytes> },
-    /// A pattern without `*` stands for nothing.
+    /// A pattern without `*` matches nothing.
     Nowhere,
 }
 
@@ -194,7 +194,7 @@ impl Sorting {
         draft.budget.check_result(results)?;
         draft.budget.visit(results)?;
         let found = match &self.by {
-            // A pattern that stands for nothing leaves the elements in the order that they have.
+            // A BY pattern without `*` skips sorting.
             Some(Place::Nowhere) => self.as_they_are(&elements, part),
             by => {
                 draft.budget.visit(elements.len())?;
@@ -214,7 +214,7 @@ impl Sorting {
         Ok(values)
     }
 
-    /// Returns the positions that LIMIT lets through.
+    /// Returns the positions that LIMIT selects.
     fn part(&self, len: usize) -> Range<usize> {
         let start = usize::try_from(self.offset).unwrap_or(0).min(len);
         let count = usize::try_from(self.count).unwrap_or(len);
@@ -242,7 +242,7 @@ impl Sorting {
     }
 }
 
-/// Returns the element at a position, in the order of a list, of scores, or of bytes.
+/// Returns the element at a position, in list, score or byte order.
 fn element(elements: &Elements, at: usize) -> Bytes {
     let found = match elements.kind() {
         Kind::Sorted => elements.ranked(at).map(|(_, name)| name.clone()),
@@ -252,7 +252,7 @@ fn element(elements: &Elements, at: usize) -> Bytes {
     found.unwrap_or_default()
 }
 
-/// Reads a number as C does: up to a zero byte, blanks may stand before it, and nothing is 0.
+/// Parses a number as C does: it ends at a zero byte, leading spaces are allowed, and an empty string is 0.
 fn score(text: Option<&[u8]>) -> Result<f64, Reply> {
     let text = text.and_then(|text| text.split(|&byte| byte == 0).next()).unwrap_or_default();
     let number = if text.is_empty() { Ok(0.0) } else { double(text.trim_ascii_start()) };
@@ -262,6 +262,6 @@ fn score(text: Option<&[u8]>) -> Result<f64, Reply> {
         .map_err(|_| Reply::err("One or more scores can't be converted into double"))
 }
 
-/// The visits that reading another key counts for, and the bytes of its name that count as one more.
+/// The cost, in visits, of reading another key, and how many bytes of its name add one more.
 const KEY_VISITS: usize = 12;
 const KEY_VISIT_BYTES: usize = 16;

@@ -1,4 +1,4 @@
-//! The commands of sorted sets that name members, or take those at an end: members with scores, in the order of these.
+//! Sorted set commands that address members by name, or pop them from an end. The submodules have ranges and unions.
 
 pub(crate) mod ranges;
 pub(crate) mod unions;
@@ -23,7 +23,7 @@ fn members(draft: &Draft<'_>, at: usize) -> Result<Arc<Elements>, Reply> {
     draft.members(at, Kind::Sorted).map_err(unchanged)
 }
 
-/// Returns the answer of a command that finds several members.
+/// Builds the reply for a list of members.
 fn told(found: Vec<Member>, with_scores: bool) -> Reply {
     if with_scores {
         let pair = |(name, score)| (Reply::Value(name), Reply::Double(score));
@@ -36,13 +36,13 @@ fn set_to((name, score): Member) -> Edit {
     Edit { name, to: To::Value(gramme_wire::resp::double_text(score).into()) }
 }
 
-/// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member...]`: answers how many members are new.
+/// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member...]`: returns how many members are new.
 pub(crate) fn zadd(args: &[Bytes]) -> Result<Action, Reply> {
     let adding = Adding::read(args, false)?;
     Ok(change(move |draft| adding.run(draft)))
 }
 
-/// `ZINCRBY key increment member`: answers the new score.
+/// `ZINCRBY key increment member`: returns the new score.
 pub(crate) fn zincrby(args: &[Bytes]) -> Result<Action, Reply> {
     let adding = Adding::read(args, true)?;
     Ok(change(move |draft| adding.run(draft)))
@@ -51,7 +51,7 @@ pub(crate) fn zincrby(args: &[Bytes]) -> Result<Action, Reply> {
 #[derive(Default)]
 struct Adding {
     list: Vec<Member>,
-    /// Whether it adds to scores, and answers the sum.
+    /// Whether it increments the score, and returns the result.
     sums: bool,
     only_new: bool,
     only_known: bool,
@@ -115,7 +115,7 @@ impl Adding {
             }
             let are_whole = whole(before.unwrap_or(0.0)).is_some() && whole(score).is_some();
             edits.push(match whole(*number).filter(|_| self.sums && are_whole) {
-                // What others add at the same time counts, too.
+                // Stored as an addition, so that concurrent increments count too.
                 Some(by) => Edit { name: name.clone(), to: To::Sum(by) },
                 None => set_to((name.clone(), score)),
             });
@@ -144,12 +144,12 @@ impl Adding {
     }
 }
 
-/// Returns a score as a whole number, if it is one that doubles hold exactly.
+/// Returns a score as an integer, if it is one that a double represents exactly.
 fn whole(score: f64) -> Option<i64> {
     (score.fract() == 0.0 && score.abs() <= EXACT_MAX).then_some(score as i64)
 }
 
-/// `ZREM key member [member...]`: answers how many were there.
+/// `ZREM key member [member...]`: returns how many existed.
 pub(crate) fn zrem(args: &[Bytes]) -> Result<Action, Reply> {
     let names = args[2..].to_vec();
     Ok(change(move |draft| remove(draft, Kind::Sorted, &names)))
@@ -214,7 +214,7 @@ pub(crate) fn zscan(args: &[Bytes]) -> Result<Action, Reply> {
     scan(args, Kind::Sorted)
 }
 
-/// `ZRANDMEMBER key [count [WITHSCORES]]`. With a negative count, members may come several times.
+/// `ZRANDMEMBER key [count [WITHSCORES]]`. A negative count allows duplicates.
 pub(crate) fn zrandmember(args: &[Bytes]) -> Result<Action, Reply> {
     let (count, with_scores) = random(args, "withscores")?;
     Ok(look(move |draft| {
@@ -228,7 +228,7 @@ pub(crate) fn zrandmember(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `ZPOPMIN key [count]`: removes the members with the lowest scores, and answers them.
+/// `ZPOPMIN key [count]`: removes the members with the lowest scores, and returns them.
 pub(crate) fn zpopmin(args: &[Bytes]) -> Result<Action, Reply> {
     zpop(args, false)
 }
@@ -256,7 +256,7 @@ fn zpop(args: &[Bytes], highest: bool) -> Result<Action, Reply> {
     }))
 }
 
-/// `ZMPOP numkeys key [key...] MIN | MAX [COUNT count]`: takes members of the first sorted set that has any.
+/// `ZMPOP numkeys key [key...] MIN | MAX [COUNT count]`: pops members from the first non-empty sorted set.
 pub(crate) fn zmpop(args: &[Bytes]) -> Result<Action, Reply> {
     let (keys, highest, count) = of_several(&args[1..], |end| match &*word(end) {
         "min" => Ok(false),
@@ -276,7 +276,7 @@ pub(crate) fn zmpop(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// Removes so many members from an end, and returns them.
+/// Removes up to `count` members from an end, and returns them.
 pub(crate) fn pop(
     draft: &mut Draft<'_>,
     at: usize,
@@ -301,5 +301,5 @@ fn take(draft: &mut Draft<'_>, at: usize, found: &[Member], relies: ReliesOn) ->
     draft.edit_members(at, Kind::Sorted, gone, relies).map_err(unchanged)
 }
 
-/// Up to here doubles hold every whole number.
+/// A double represents every integer up to this exactly.
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;

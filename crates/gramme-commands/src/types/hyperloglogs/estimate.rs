@@ -5,7 +5,7 @@ use gramme_core::hyperloglog::{INDEX_BITS, REGISTERS};
 /// The bits of a hash that are left for the rank.
 const RANK_BITS: usize = (64 - INDEX_BITS) as usize;
 
-/// Returns the index of an element's register, and the rank that the register has at least once the element is added.
+/// Returns the index of an element's register, and the rank to which the element raises it.
 pub(super) fn register_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, 0xadc8_3b19);
     let zeros = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros();

@@ -1,4 +1,4 @@
-//! What takes items from the ends of lists. Commands that wait for items call the same functions.
+//! Commands that pop or move items from the ends of lists. The blocking commands call the same functions.
 
 use super::{End, added, edit, from, gone, list};
 use crate::action::Action;
@@ -37,8 +37,8 @@ fn pop(args: &[Bytes], command: &str, end: End) -> Result<Action, Reply> {
     }))
 }
 
-/// Removes up to `count` items from an end of the first list that has any. Returns the position of its key, and the items; `None`
-/// if all lists are empty.
+/// Pops up to `count` items from an end of the first non-empty list. Returns the position of its key, and the items; `None` if all lists
+/// are empty.
 pub(crate) fn pop_first(
     draft: &mut Draft<'_>,
     keys: Range<usize>,
@@ -88,7 +88,7 @@ fn moves(from: End, to: End) -> Action {
     change(move |draft| Ok(move_one(draft, from, to)?.map_or(Reply::Null, Reply::Value)))
 }
 
-/// Moves an item from the list of the first key to that of the second one. Returns `None` if there is none.
+/// Moves an item from the first key's list to the second's. Returns `None` if the first is empty.
 pub(crate) fn move_one(draft: &mut Draft<'_>, end: End, to: End) -> Result<Option<Bytes>, Reply> {
     let source = list(draft, 0)?;
     let Some((_, name, item)) = from(&source, end).next() else { return Ok(None) };

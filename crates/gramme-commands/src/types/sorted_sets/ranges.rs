@@ -1,4 +1,4 @@
-//! The commands for the members of a sorted set between two ends: ranks, scores or names.
+//! Sorted set commands on a range of members: by rank, by score or lexicographically.
 
 use super::{Member, look, members, set_to, take, told};
 use crate::action::Action;
@@ -14,11 +14,11 @@ use gramme_wire::resp::Reply;
 enum By {
     Rank,
     Score,
-    /// Redis defines this for members of the same score only. Here it is always the order of names.
+    /// Redis defines this only for members with the same score. Here it is always the order of names.
     Name,
 }
 
-/// Returns the position in which a range begins, or the one behind its end.
+/// Returns the position at which a range starts, or the one after its end.
 type Edge = Box<dyn Fn(&Elements) -> usize>;
 
 impl By {
@@ -32,7 +32,7 @@ impl By {
     }
 }
 
-/// Reads a rank. Negative ones count from the end.
+/// Parses a rank. Negative ones count from the end.
 fn ranked(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
     let rank = integer(text)?;
     Ok(Box::new(move |members| {
@@ -42,7 +42,7 @@ fn ranked(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
     }))
 }
 
-/// Reads `1.5`, or `(1.5` for a range without this score.
+/// Parses `1.5`, or `(1.5` for an exclusive bound.
 fn scored(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
     let (text, excludes) = text.strip_prefix(b"(").map_or((&text[..], false), |text| (text, true));
     let text = std::str::from_utf8(text).ok().map(str::trim_ascii_start);
@@ -52,7 +52,7 @@ fn scored(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
     Ok(Box::new(move |members| members.below(score, is_end != excludes)))
 }
 
-/// Reads `[name`, or `(name` for a range without this name, `-` or `+`.
+/// Parses `[name`, `(name` for an exclusive bound, `-` or `+`.
 fn named(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
     let excludes = match (text.first(), text.len()) {
         (Some(b'-'), 1) => return Ok(Box::new(|_| 0)),
@@ -67,12 +67,12 @@ fn named(text: &Bytes, is_end: bool) -> Result<Edge, Reply> {
     }))
 }
 
-/// What a command takes of a range.
+/// A range of members, with its direction and LIMIT.
 struct Range {
     by: By,
     edges: [Edge; 2],
     is_reversed: bool,
-    /// How many members it skips, and how many it takes then; `None` is all.
+    /// The offset and the count; `None` means all.
     limit: (usize, Option<usize>),
 }
 
@@ -81,13 +81,13 @@ impl Range {
         Ok(Range { by, edges: by.edges(low, high)?, is_reversed: false, limit: (0, None) })
     }
 
-    /// Returns the position of the first member, and the one behind the last.
+    /// Returns the position of the first member, and the one after the last.
     fn ends(&self, members: &Elements) -> (usize, usize) {
         let [low, high] = self.edges.each_ref().map(|edge| edge(members));
         (low, high.max(low))
     }
 
-    /// Reads the ends and the options of a command. Those that its name does not imply may be options.
+    /// Parses a command's bounds and options. `by` and `is_reversed` are `None` unless the command's name implies them.
     fn read(
         args: &[Bytes],
         by: Option<By>,
@@ -198,7 +198,7 @@ pub(crate) fn zrangestore(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// Gives the first key these members in the place of what it holds, and answers how many there are.
+/// Replaces the first key with these members, and returns how many there are.
 pub(super) fn store(draft: &mut crate::Draft<'_>, found: Vec<Member>) -> Result<Reply, Reply> {
     let count = found.len() as i64;
     draft.delete(0);

@@ -1,4 +1,4 @@
-//! The commands over several sorted sets. A set counts as one whose scores are 1.
+//! Unions, intersections and differences of sorted sets. A plain set counts as a sorted set whose scores are 1.
 
 use super::ranges::store;
 use super::{Member, look, told};
@@ -18,11 +18,10 @@ use std::sync::Arc;
 enum Join {
     Union,
     Both,
-    /// What only the first one has.
     FirstAlone,
 }
 
-/// How the scores of a member become one.
+/// How a member's scores are combined.
 #[derive(Clone, Copy)]
 enum Aggregate {
     Sum,
@@ -40,7 +39,7 @@ impl Aggregate {
     }
 }
 
-/// Redis takes the sum of opposite infinities, and 0 times infinity, for 0. -0 becomes 0, so that both have one place.
+/// Redis treats the sum of opposite infinities, and 0 times infinity, as 0. -0 becomes 0, so that both sort the same.
 fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score + 0.0 }
 }
@@ -51,7 +50,7 @@ struct Joining {
     aggregate: Aggregate,
 }
 
-/// The members of one key, and by how much their scores count.
+/// The members of one key, and their weight.
 struct Source(Arc<Elements>, f64);
 
 impl Source {
@@ -70,7 +69,7 @@ impl Source {
 }
 
 impl Joining {
-    /// Reads the options of a command over so many keys. The second result is `WITHSCORES`.
+    /// Parses the options of a command with `keys` keys. The second result is `WITHSCORES`.
     fn read(options: &[Bytes], keys: usize, join: Join, stores: bool) -> Result<(Joining, bool), Reply> {
         let syntax = || Reply::err("syntax error");
         let mut joining = Joining { join, weights: vec![1.0; keys], aggregate: Aggregate::Sum };
@@ -107,7 +106,7 @@ impl Joining {
         let weighted = |(set, weight): (&Arc<Elements>, &f64)| Source(set.clone(), *weight);
         let mut sources: Vec<Source> = sets.iter().zip(&self.weights).map(weighted).collect();
         if self.join != Join::FirstAlone {
-            // Sums of fractions depend on the order, and Redis begins with the smallest.
+            // Floating-point sums depend on the order, and Redis starts with the smallest set.
             sources.sort_by_key(|source| source.0.len());
         }
         let Some((first, others)) = sources.split_first() else { return Ok(Vec::new()) };
@@ -142,7 +141,7 @@ impl Joining {
     }
 }
 
-/// Reads `numkeys key [key...]`, and returns the options behind them.
+/// Parses `numkeys key [key...]`, and returns the options that follow.
 fn behind_keys<'a>(args: &'a [Bytes], command: &str) -> Result<&'a [Bytes], Reply> {
     let count = integer(&args[0])?;
     if count < 1 {
@@ -167,7 +166,7 @@ fn tell(args: &[Bytes], command: &str, join: Join) -> Result<Action, Reply> {
     let options = behind_keys(&args[1..], command)?;
     let joining = Joining::read(options, args.len() - 2 - options.len(), join, false);
     Ok(look(move |draft| {
-        // Redis looks at the types of the keys before the options.
+        // Redis checks the types of the keys before the options.
         let sources = sources(draft, 0)?;
         let (joining, with_scores) = joining.as_ref().map_err(Reply::clone)?;
         Ok(told(joining.run(&draft.budget, &sources)?, *with_scores))
@@ -215,7 +214,7 @@ pub(crate) fn zdiffstore(args: &[Bytes]) -> Result<Action, Reply> {
     keep(args, "zdiffstore", Join::FirstAlone)
 }
 
-/// `ZINTERCARD numkeys key [key...] [LIMIT limit]`: answers how many members all have.
+/// `ZINTERCARD numkeys key [key...] [LIMIT limit]`: returns the size of the intersection.
 pub(crate) fn zintercard(args: &[Bytes]) -> Result<Action, Reply> {
     let most = most(behind_keys(&args[1..], "zintercard")?);
     Ok(look(move |draft| {
