@@ -1,4 +1,4 @@
-//! What a node loads at its start: settings, cluster file, identity, certificates and store.
+//! What a node loads at startup: settings, cluster file, identity, certificates and store.
 
 pub mod cluster_file;
 pub mod identity;

@@ -1,4 +1,4 @@
-//! The commands of streams: entries in the order of their ids, each with fields and values. The submodules have consumer groups.
+//! Stream commands. The submodules implement consumer groups.
 
 mod claim;
 mod groups;
@@ -89,7 +89,7 @@ impl Stream {
         Some(entry_reply(Id::of(&name)?, &value))
     }
 
-    /// Returns the entry with this id. Charges for it, and for so many bytes that the command is going to write about it.
+    /// Returns the entry with this id. Charges for it, and for the `bytes` that the command is going to write about it.
     fn gather(&self, budget: &Budget, id: Id, bytes: usize) -> Result<Option<Reply>, Reply> {
         let entry = self.0.get(&id.name()).map(|value| entry_reply(id, &value));
         budget.visit(1)?;
@@ -97,7 +97,7 @@ impl Stream {
         Ok(entry)
     }
 
-    /// Returns up to so many entries, from the first id to the last.
+    /// Returns up to `count` entries, from the first id to the last.
     fn between(
         &self,
         budget: &Budget,
@@ -113,7 +113,7 @@ impl Stream {
         Ok((0..count).filter_map(|at| self.entry(place(at))).map(gathered).collect::<Result<_, _>>()?)
     }
 
-    /// Returns the names of the entries that a command should remove.
+    /// Returns the names of the entries that a trim removes.
     fn beyond(&self, budget: &Budget, trim: &Trim) -> Result<Vec<Bytes>, Reply> {
         let end = match trim.keep {
             Keep::Last(count) => self.0.len() - count.min(self.len()),
@@ -124,7 +124,7 @@ impl Stream {
         Ok(positions.filter_map(|at| self.0.at(at)).map(|(name, _)| name).collect())
     }
 
-    /// Removes entries. `max_deleted` is the highest id among them if XDEL does that.
+    /// Removes entries. For XDEL, `max_deleted` is the highest id among them.
     fn remove(&self, draft: &mut Draft<'_>, names: Vec<Bytes>, max_deleted: Id) -> Result<(), Reply> {
         let (before, mut header) = (Header::read(&self.0), Header::read(&self.0));
         if draft.level >= GROUPS_FROM {
@@ -135,7 +135,7 @@ impl Stream {
         edit(draft, 0, names.into_iter().map(|name| Edit { name, to: To::Gone }).chain(header).collect())
     }
 
-    /// Refuses an entry that would take the room which groups need for pending entries. Without it they could not drain the stream.
+    /// Refuses an entry that would use the capacity that groups need for pending entries. Without it they could not drain the stream.
     fn check_room(&self, trim: Option<&Trim>) -> Result<(), Reply> {
         let is_full =
             self.0.len() >= GROUPED_STREAM_ELEMENTS_MAX || self.0.bytes() >= GROUPED_STREAM_BYTES_MAX;
@@ -157,11 +157,11 @@ fn entry_reply(id: Id, value: &Bytes) -> Reply {
     Reply::Array(vec![id_reply(id), Reply::values(entries::fields_of(value).unwrap_or_default())])
 }
 
-/// The id that XADD wants for its entry.
+/// The id argument of XADD.
 #[derive(Clone, Copy)]
 enum Wanted {
     Now,
-    /// The next one of this millisecond.
+    /// The next id within this millisecond.
     In(u64),
     Exactly(Id),
 }
@@ -180,9 +180,9 @@ impl Wanted {
     /// Returns the id of the next entry, which must be higher than the last one.
     fn after(self, last: Id, now_ms: u64, random: u64) -> Option<Id> {
         match self {
-            // Two sides of a cut begin with different numbers, so that both entries stay.
+            // The two sides of a network partition start with different sequence numbers, so that both entries survive.
             Wanted::Now if now_ms > last.ms => Some(Id { ms: now_ms, number: (random as u32).into() }),
-            // They also go on in different steps, since the last id may be ahead of both their clocks.
+            // They also advance in different steps, since the last id may be ahead of both their clocks.
             Wanted::Now => match last.number.checked_add(1 + random % RANDOM_STEP_MAX) {
                 Some(number) => Some(Id { number, ..last }),
                 None => last.next(),
@@ -194,7 +194,7 @@ impl Wanted {
     }
 }
 
-/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value...]`: answers the id.
+/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value...]`: returns the id.
 pub(crate) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
     let (Options { only_known, trim }, rest) = Options::read(&args[2..], true)?;
     let [wanted, fields @ ..] = rest else { return Err(wrong_number("xadd")) };
@@ -234,7 +234,7 @@ pub(crate) fn xadd(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`: answers how many entries are gone.
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`: returns how many entries it removed.
 pub(crate) fn xtrim(args: &[Bytes]) -> Result<Action, Reply> {
     let (Options { trim, .. }, _) = Options::read(&args[2..], false)?;
     let trim =
@@ -248,7 +248,7 @@ pub(crate) fn xtrim(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// `XDEL key id [id...]`: answers how many entries were there.
+/// `XDEL key id [id...]`: returns how many entries existed.
 pub(crate) fn xdel(args: &[Bytes]) -> Result<Action, Reply> {
     let ids = args[2..].iter().map(|text| id(text, 0)).collect::<Result<Vec<_>, _>>();
     Ok(change(move |draft| {
@@ -306,8 +306,8 @@ fn range(args: &[Bytes], [first, last]: [&Bytes; 2], is_reversed: bool) -> Resul
     }))
 }
 
-/// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: answers the entries behind these ids. `$` is the last one;
-/// the door replaces it before a client blocks.
+/// `XREAD [COUNT count] STREAMS key [key...] id [id...]`: returns the entries after these ids. `$` means the last id; the door replaces it
+/// before a client blocks.
 pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
     let Asked { keys, ids, most, timeout, .. } = options::streams(&args[1..], false)?;
     let after = |text: &Bytes| match &text[..] {
@@ -336,7 +336,7 @@ pub(crate) fn xread(args: &[Bytes]) -> Result<Action, Reply> {
     Ok(blocking(timeout, read))
 }
 
-/// Numbers stay exact in a double for half a billion entries of one millisecond.
+/// Small enough that sequence numbers stay exact in a double for half a billion entries in one millisecond.
 const RANDOM_STEP_MAX: u64 = 1 << 24;
 
 #[cfg(test)]

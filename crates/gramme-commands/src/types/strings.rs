@@ -1,4 +1,4 @@
-//! The commands of Redis's group "string": each reads its arguments and returns what to do with its keys.
+//! String commands. Each parses its arguments, and returns the action on its keys.
 
 use crate::Access;
 use crate::action::{Action, WRONG_TYPE, value_of};
@@ -76,7 +76,7 @@ pub(crate) fn set(args: &[Bytes]) -> Result<Action, Reply> {
     }))
 }
 
-/// Sets a key if it has no value. The answers are for a key that was set, and for one that was not.
+/// Sets a key if it is missing. The two replies are for a key that was set, and for one that was not.
 fn set_new(value: Bytes, expiry: Expiry, (done, refused): (Reply, Reply)) -> Action {
     let run = move |draft: &mut Draft<'_>| {
         if draft.is_there(0) {
@@ -238,7 +238,7 @@ pub(crate) fn setrange(args: &[Bytes]) -> Result<Action, Reply> {
 pub(crate) fn getex(args: &[Bytes]) -> Result<Action, Reply> {
     let expiry = match Options::read(&args[2..])? {
         Options { expect: None, get: false, keep: false, persists, time } => match time {
-            // As in Redis, a wrong time is an error only if there is a key.
+            // As in Redis, an invalid time is an error only if the key exists.
             Some((clock, time)) => clock.expiry("getex", time),
             None if persists => Ok(Expiry::Never),
             None => return Ok(Action::Get),
@@ -304,5 +304,5 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The longest string that Redis takes.
+/// The longest string that Redis accepts.
 const REDIS_STRING_BYTES_MAX: usize = 512 << 20;

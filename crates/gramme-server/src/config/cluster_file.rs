@@ -1,9 +1,9 @@
-//! The cluster file, `cluster.gramme`. It holds everything on which the nodes of a cluster must agree before they
-//! start. `gramme cluster init` (or `gramme dev`) writes it once, an operator copies it to every node, and each node
-//! reads it at every start. `docs/format/cluster-file.md` describes its bytes.
+//! The cluster file, `cluster.gramme`, which holds everything that a cluster's nodes must agree on before they start. `gramme cluster init`
+//! (or `gramme dev`) writes it once, an operator copies it to every node, and each node reads it at every start.
+//! `docs/format/cluster-file.md` describes its format.
 //!
-//! The file also holds the secret with which nodes sign contexts, and prove to each other that they belong to the
-//! cluster. So only the owner of the file can read it. A server never changes the file.
+//! It also holds the secret with which nodes sign contexts and authenticate each other, so only its owner may read it. A server never
+//! changes the file.
 
 use gramme_core::codec::{BadBytes, Reader, Writer, checksum32};
 use gramme_core::context::Secret;
@@ -19,7 +19,7 @@ pub struct ClusterFile {
     pub cluster: ClusterId,
     /// The secret that only the nodes of the cluster know.
     pub secret: Secret,
-    /// The first layout: the members, and the partitions that each keeps.
+    /// The first layout: the members, and the partitions that each stores.
     pub layout: Layout,
 }
 
@@ -29,12 +29,12 @@ impl fmt::Debug for ClusterFile {
     }
 }
 
-/// The reasons why a cluster file could not be used. Nothing was changed.
+/// Why a cluster file could not be used. Nothing was changed.
 #[derive(Debug)]
 pub enum ClusterFileError {
     /// There is no file.
     Missing(PathBuf),
-    /// A file exists already. If another one replaced it, nodes with the old file would refuse those with the new one.
+    /// The file already exists. If it were replaced, nodes with the old file would refuse those with the new one.
     Exists(PathBuf),
     Garbled(PathBuf, BadBytes),
     /// A newer release wrote it.
@@ -48,7 +48,7 @@ impl fmt::Display for ClusterFileError {
         match self {
             ClusterFileError::Missing(path) => write!(
                 f,
-                "there is no cluster file at {}: make one with `gramme cluster init`, or copy it from another node of the cluster, or say where it lies with cluster.file",
+                "there is no cluster file at {}: make one with `gramme cluster init`, or copy it from another node of the cluster, or set cluster.file to its path",
                 path.display()
             ),
             ClusterFileError::Exists(path) => write!(
@@ -108,7 +108,7 @@ impl ClusterFile {
         let written =
             file.write_all(&self.encode()).and_then(|()| file.sync_all()).and_then(|()| sync_name(path));
         written.map_err(|e| {
-            // Removes the half-written file, since the next attempt would refuse to replace it.
+            // Remove the half-written file, since the next attempt would refuse to replace it.
             let _ = std::fs::remove_file(path);
             refused(e)
         })
@@ -127,7 +127,7 @@ impl ClusterFile {
         w.into_vec()
     }
 
-    /// Reads bytes that [`ClusterFile::encode`] wrote.
+    /// Decodes the output of [`ClusterFile::encode`].
     pub fn decode(bytes: &[u8]) -> Result<ClusterFile, BadBytes> {
         let body_len = bytes.len().checked_sub(4).ok_or(BadBytes::Malformed)?;
         let (body, sum) = bytes.split_at(body_len);
@@ -150,7 +150,7 @@ impl ClusterFile {
     }
 }
 
-/// Syncs the directory of a file. Otherwise even a synced file may be missing after a power cut.
+/// Syncs the directory that contains a file. Otherwise even a synced file may be missing after a power failure.
 pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_damaged_file_with_true_checksums_is_refused_or_another_cluster() {
-        // The layout within has a checksum of its own.
+        // The embedded layout has its own checksum.
         let reseal = |bytes: &mut [u8]| {
             const LAYOUT_AT: usize = 8 + 1 + 16 + 16;
             let mut r = Reader::new(bytes.get(LAYOUT_AT..).unwrap_or_default());

@@ -80,7 +80,7 @@ fn min_idle_ms(text: &Bytes, command: &str) -> Result<u64, Reply> {
     Ok(integer(text).map_err(invalid)?.max(0) as u64)
 }
 
-/// One command's claim, and what it has found so far.
+/// The arguments of one XCLAIM or XAUTOCLAIM, and its results so far.
 struct Claim {
     consumer: Bytes,
     min_idle_ms: u64,
@@ -109,7 +109,7 @@ impl Claim {
         })
     }
 
-    /// Reads the options of XCLAIM. Returns FORCE and LASTID.
+    /// Parses the options of XCLAIM. Returns FORCE and LASTID.
     fn read_options(&mut self, args: &[Bytes], now_ms: u64) -> Result<(bool, Id), Reply> {
         let (mut is_forced, mut last_id, mut args) = (false, Id::ZERO, args.iter());
         while let Some(option) = args.next() {
@@ -178,7 +178,7 @@ impl Claim {
     }
 }
 
-/// The numbers of Redis: how many entries XAUTOCLAIM claims, and how many it may look at for each.
+/// Redis's values: how many entries XAUTOCLAIM claims, and how many it may examine for each.
 const DEFAULT_COUNT: usize = 100;
 const COUNT_MAX: i64 = i64::MAX / 16;
 const ATTEMPTS_PER_ENTRY: usize = 10;

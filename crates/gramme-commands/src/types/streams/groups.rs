@@ -1,4 +1,4 @@
-//! XGROUP, and what all commands of consumer groups share.
+//! XGROUP, and code shared by all consumer group commands.
 
 use super::options::{end, id};
 use super::{Stream, edit, require_level, stream};
@@ -92,7 +92,7 @@ fn create_consumer(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Reply, Reply
     Ok(Reply::Integer(is_new.into()))
 }
 
-/// `XGROUP DELCONSUMER key group consumer`: replies how many entries were pending for it.
+/// `XGROUP DELCONSUMER key group consumer`: returns how many entries were pending for it.
 fn delete_consumer(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Reply, Reply> {
     let ((stream, group), name) = (existing_group(draft, args)?, &args[4]);
     let pending = group.pending_at(&stream.0, name, Id::ZERO);
@@ -103,7 +103,7 @@ fn delete_consumer(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Reply, Reply
     Ok(Reply::Integer(count as i64))
 }
 
-/// Reads MKSTREAM and ENTRIESREAD.
+/// Parses MKSTREAM and ENTRIESREAD.
 fn options(args: &[Bytes], creates: bool) -> Result<(bool, Option<u64>), Reply> {
     let (mut makes_stream, mut entries_read, mut rest) = (false, None, &args[5..]);
     while let [option, others @ ..] = rest {
@@ -144,7 +144,7 @@ pub(super) fn existing_group(draft: &Draft<'_>, args: &[Bytes]) -> Result<(Strea
     Ok((stream, group))
 }
 
-/// Finds a group in the stream at this position among the command's keys. `context` ends the error.
+/// Finds a group in the stream at this position among the command's keys. `context` is appended to the error.
 pub(super) fn find(
     draft: &Draft<'_>,
     at: usize,
@@ -159,10 +159,10 @@ pub(super) fn find(
     Ok((stream, group))
 }
 
-/// Stores what a consumer has changed, and when it was seen. `is_active` says whether entries have become pending for it.
+/// Stores a consumer's edits, and when it was last seen. `is_active` says whether entries have become pending for it.
 ///
-/// An attempt that finds nothing is recorded at most once in [`CONSUMER_SEEN_MS`]. Otherwise every poll would cost a write, and blocked
-/// consumers would wake each other for ever.
+/// An attempt that finds nothing is recorded at most once per [`CONSUMER_SEEN_MS`]. Otherwise every poll would cost a write, and blocked
+/// consumers would wake each other forever.
 pub(super) fn commit(
     draft: &mut Draft<'_>,
     at: usize,

@@ -1,4 +1,4 @@
-//! Reads the ids and options of commands over streams.
+//! Parses the ids and options of stream commands.
 
 use crate::numbers::integer;
 use crate::word;
@@ -7,7 +7,7 @@ use gramme_core::collection::entries::Id;
 use gramme_wire::resp::Reply;
 use std::time::Duration;
 
-/// Reads `ms-number` or `ms`, which gets this number.
+/// Parses `ms-number`, or `ms` with `number` as the default sequence number.
 pub(super) fn id(text: &[u8], number: u64) -> Result<Id, Reply> {
     let read = || {
         let text = std::str::from_utf8(text).ok()?;
@@ -21,7 +21,7 @@ pub(super) fn id(text: &[u8], number: u64) -> Result<Id, Reply> {
     read().ok_or_else(|| Reply::err("Invalid stream ID specified as stream command argument"))
 }
 
-/// Reads where a range begins: an id, `(id` for the one behind it, `-` or `+`.
+/// Parses the start of a range: an id, `(id` for an exclusive bound, `-` or `+`.
 pub(super) fn first(text: &Bytes) -> Result<Id, Reply> {
     match text.strip_prefix(b"(") {
         Some(text) => id(text, 0)?.next().ok_or_else(|| Reply::err("invalid start ID for the interval")),
@@ -29,7 +29,7 @@ pub(super) fn first(text: &Bytes) -> Result<Id, Reply> {
     }
 }
 
-/// Reads where a range ends: an id, `(id` for the one before it, `-` or `+`.
+/// Parses the end of a range: an id, `(id` for an exclusive bound, `-` or `+`.
 pub(super) fn last(text: &Bytes) -> Result<Id, Reply> {
     match text.strip_prefix(b"(") {
         Some(text) => {
@@ -39,7 +39,7 @@ pub(super) fn last(text: &Bytes) -> Result<Id, Reply> {
     }
 }
 
-/// Reads an id, `-` or `+`.
+/// Parses an id, `-` or `+`.
 pub(super) fn end(text: &[u8], number: u64) -> Result<Id, Reply> {
     match text {
         b"-" => Ok(Id::default()),
@@ -50,12 +50,12 @@ pub(super) fn end(text: &[u8], number: u64) -> Result<Id, Reply> {
 
 /// The options of XADD and XTRIM.
 pub(super) struct Options {
-    /// Whether the command makes no stream.
+    /// NOMKSTREAM: do not create a missing stream.
     pub(super) only_known: bool,
     pub(super) trim: Option<Trim>,
 }
 
-/// Which entries a command leaves, and how many it removes at most.
+/// Which entries a trim keeps, and how many it may remove.
 pub(super) struct Trim {
     pub(super) keep: Keep,
     pub(super) most: usize,
@@ -67,7 +67,7 @@ pub(super) enum Keep {
 }
 
 impl Options {
-    /// Reads options, and returns what follows them if the command adds an entry.
+    /// Parses options, and returns the arguments after them if the command adds an entry.
     pub(super) fn read(args: &[Bytes], adds: bool) -> Result<(Options, &[Bytes]), Reply> {
         let natural = |text: &Bytes, name: &str| {
             let why = || Reply::err(format_args!("The {name} argument must be >= 0."));
@@ -119,20 +119,20 @@ impl Options {
     }
 }
 
-/// What XREAD or XREADGROUP asks for.
+/// The arguments of XREAD or XREADGROUP.
 pub(super) struct Asked<'a> {
     pub(super) keys: &'a [Bytes],
     pub(super) ids: &'a [Bytes],
-    /// How many entries of each stream.
+    /// The maximum number of entries per stream.
     pub(super) most: usize,
-    /// How long it waits if there are none; `None` if it does not wait, and `Some(None)` if it waits for ever.
+    /// How long to wait if there are none; `None` does not wait, and `Some(None)` waits forever.
     pub(super) timeout: Option<Option<Duration>>,
     /// The names of the group and the consumer.
     pub(super) group: Option<&'a [Bytes; 2]>,
     pub(super) no_ack: bool,
 }
 
-/// Reads the arguments of XREAD, or with `has_group` those of XREADGROUP.
+/// Parses the arguments of XREAD, or with `has_group` those of XREADGROUP.
 pub(super) fn streams(args: &[Bytes], has_group: bool) -> Result<Asked<'_>, Reply> {
     let (mut most, mut timeout, mut group, mut no_ack, mut rest) = (0, None, None, false, args);
     while let [option, others @ ..] = rest {

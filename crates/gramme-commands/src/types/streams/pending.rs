@@ -14,7 +14,7 @@ use gramme_core::collection::groups::{Group, Pending};
 use gramme_wire::resp::Reply;
 use std::collections::BTreeSet;
 
-/// `XACK key group id [id...]`: replies how many entries were pending.
+/// `XACK key group id [id...]`: returns how many entries were pending.
 pub(crate) fn xack(args: &[Bytes]) -> Result<Action, Reply> {
     let name = args[2].clone();
     let ids: Result<BTreeSet<Id>, Reply> = args[3..].iter().map(|text| id(text, 0)).collect();

@@ -1,4 +1,4 @@
-//! XREADGROUP: hands each entry of a stream to one consumer of a group.
+//! XREADGROUP: delivers each entry of a stream to one consumer of a group.
 
 use super::groups::{check_name, commit, find};
 use super::options::{self, Asked, id};
@@ -49,7 +49,7 @@ pub fn group_among(args: &[Bytes]) -> Option<&Bytes> {
     options::streams(&args[1..], true).ok()?.group.map(|[name, _]| name)
 }
 
-/// Reads an id of the command; `None` stands for new entries.
+/// Parses one of the command's ids; `None` stands for new entries.
 fn history_after(text: &Bytes) -> Result<Option<Id>, Reply> {
     match &text[..] {
         b">" => Ok(None),

@@ -1,4 +1,4 @@
-//! Consumer groups, with a clock that the test moves. `scripts/beside-redis.py` compares the replies with those of redis-server.
+//! Tests consumer groups with a simulated clock. `scripts/beside-redis.py` compares the replies with those of redis-server.
 
 use crate::draft::tests::{Found, draft};
 use crate::{Budget, KeyCommand, table};
@@ -8,7 +8,7 @@ use gramme_core::gossip::level::{GROUPS_FROM, NUMBERS_FROM};
 use gramme_core::limits::GROUPED_STREAM_BYTES_MAX;
 use gramme_wire::resp::Reply;
 
-/// Runs each command on what the earlier ones have left.
+/// Runs each command on the state that the earlier ones have left.
 struct Database {
     found: Found,
     now_ms: u64,
