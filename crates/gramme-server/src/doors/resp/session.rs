@@ -1,4 +1,4 @@
-//! The state of a connection, and the commands about connections and servers. Texts are those of Redis 7.2.
+//! A connection's state, and the connection and server commands. Reply texts follow Redis 7.2.
 
 pub(super) mod blocked;
 pub(super) mod client;
@@ -49,9 +49,9 @@ use subscribe::{SUBJECTS, Subscriptions};
 pub(crate) struct Session {
     pub(super) listed: Listed,
     version: Version,
-    /// Who the client is; `None` until it has authenticated.
+    /// The client's identity, or `None` until it has authenticated.
     who: Option<Who>,
-    /// The revision of the users at which `who` was found.
+    /// The revision of the users for which `who` was last checked.
     revision: u64,
     pub(super) scope: Scope,
     /// The commands since MULTI; `None` outside a transaction.
@@ -60,25 +60,25 @@ pub(crate) struct Session {
     subscriptions: Subscriptions,
     pub(super) waiting: Option<Blocked>,
     muted: Cell<Muted>,
-    /// What is on its way to the client.
+    /// The deliveries of popped elements that are in flight to the client.
     pub(super) deliveries: Vec<Delivery>,
-    /// Whether the node counts the answers that the client has not read yet.
+    /// Whether the node is tracking this client's unread replies.
     pub(super) has_unread: bool,
     over: bool,
 }
 
 /// The result of checking a command.
 pub(super) enum Dispatched {
-    /// The command is about keys, and is ready to run.
+    /// A key command, ready to run.
     Data(Command),
-    /// The command is about the connection or the server.
+    /// A connection or server command.
     Session(&'static Entry),
-    /// The command has its answer already, since it was refused or queued.
+    /// The command already has its reply, because it was rejected or queued.
     Answered(Reply),
 }
 
 impl Session {
-    /// Starts the state of a new connection.
+    /// Creates the state of a new connection.
     pub(super) fn new(shard: &RespShard, address: SocketAddr, door: SocketAddr) -> Session {
         let (service, listed) = (&shard.service, Listed::new(shard, address, door));
         let mut session = Session {
@@ -110,12 +110,12 @@ impl Session {
         self.who.is_some()
     }
 
-    /// Returns who the client is; `None` until it has authenticated.
+    /// Returns the client's identity, or `None` until it has authenticated.
     pub(super) fn who(&self) -> Option<&Who> {
         self.who.as_ref()
     }
 
-    /// Looks whether the client still has its rights, if the users have changed since it was last asked.
+    /// Refreshes the client's permissions, if the users have changed since the last check.
     fn look_again(&mut self, service: &Service) {
         let users = &service.cluster.users;
         let revision = users.revision();
@@ -137,7 +137,7 @@ impl Session {
         self.who = who;
     }
 
-    /// Notes who the client is.
+    /// Records the authenticated user.
     fn admit(&mut self, who: Who) {
         self.listed.client().state().user = who.name().to_owned();
         self.set_who(Some(who));
@@ -148,7 +148,7 @@ impl Session {
         self.over
     }
 
-    /// Closes the connection once its answers are written.
+    /// Closes the connection once its replies are written.
     pub(super) fn end(&mut self) {
         self.over = true;
     }
@@ -158,7 +158,7 @@ impl Session {
         self.queue.as_ref().map_or(0, Queue::bytes)
     }
 
-    /// Looks a command up, and checks it against the permissions that the client has now.
+    /// Looks up a command, and checks it against the client's current permissions.
     fn permitted(&mut self, service: &Service, args: &[Bytes]) -> Result<&'static Entry, Reply> {
         self.look_again(service);
         table_entry(args).and_then(|entry| match &self.who {
@@ -171,8 +171,7 @@ impl Session {
         })
     }
 
-    /// Checks a command: is it known, is the number of its arguments right, and is the client authenticated? Redis
-    /// checks the same. Between MULTI and EXEC the command is queued.
+    /// Validates a command as Redis does: its name, its arity, and the client's authentication. Between MULTI and EXEC, also queues it.
     pub(super) fn dispatch(&mut self, shard: &RespShard, args: &[Bytes]) -> Dispatched {
         let entry = self.permitted(&shard.service, args);
         let entry = entry.and_then(|entry| self.refuse_listener(entry).map_or(Ok(entry), Err));
@@ -239,7 +238,7 @@ impl Session {
         }
     }
 
-    /// Runs a command about the connection or the server.
+    /// Runs a connection or server command.
     pub(super) async fn execute(&mut self, shard: &RespShard, entry: &Entry, args: &[Bytes]) -> Reply {
         match handler(entry) {
             Some(Handler::Session(run)) => run(self, shard, args),
@@ -293,7 +292,7 @@ impl Session {
         Reply::Ok
     }
 
-    /// `RESET`: puts the connection into the state of a new one.
+    /// `RESET`: returns the connection to its initial state.
     pub(super) fn reset(&mut self, shard: &RespShard, _: &[Bytes]) -> Reply {
         self.listed.client().state().name = Bytes::new();
         let service = &shard.service;
@@ -397,7 +396,7 @@ impl Session {
         ])
     }
 
-    /// `GRAMME.CONSISTENCY`: sets R and W for those commands of this connection that do not name them.
+    /// `GRAMME.CONSISTENCY`: sets the connection's default R and W.
     pub(super) fn consistency(&mut self, shard: &RespShard, args: &[Bytes]) -> Reply {
         match args {
             [_] => {}
@@ -412,7 +411,7 @@ impl Session {
     }
 }
 
-/// `PING [text]`: answers an error until this node can serve for the first time.
+/// `PING [text]`: replies with an error until this node has become ready for the first time.
 pub(super) fn ping<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a [Bytes]) -> ReplyFuture<'a> {
     Box::pin(async move {
         match shard.redis.waits_for(&shard.service).await {
@@ -422,8 +421,8 @@ pub(super) fn ping<'a>(session: &'a mut Session, shard: &'a RespShard, args: &'a
     })
 }
 
-/// `SELECT index`. If the cluster cannot say for the moment whether the database may be used, the client has it all the
-/// same: many clients take no notice of an error here, and would write into the database that they had before.
+/// `SELECT index`. If the cluster cannot currently tell whether the database is usable, it is selected anyway: many clients ignore an error
+/// here, and would keep writing to their previous database.
 pub(super) fn select<'a>(
     session: &'a mut Session,
     shard: &'a RespShard,
@@ -451,7 +450,7 @@ pub(super) fn select<'a>(
     })
 }
 
-/// Returns the error for a database whose bucket somebody uses for something else.
+/// Returns the error for a database whose bucket is in use for something else.
 fn taken(database: usize) -> Reply {
     let bucket = databases::BUCKETS[database];
     Reply::err(format_args!(
@@ -459,7 +458,7 @@ fn taken(database: usize) -> Reply {
     ))
 }
 
-/// Finds the entry of a command, and checks the number of its arguments.
+/// Finds a command's table entry, and checks its arity.
 fn table_entry(args: &[Bytes]) -> Result<&'static Entry, Reply> {
     match table::find(&args[0]) {
         Some(entry) if entry.takes(args.len()) => Ok(entry),
@@ -495,5 +494,5 @@ fn wrong_password() -> Reply {
     Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into())
 }
 
-/// The beginning of the names of all commands that Redis does not have.
+/// The name prefix of all Gramme-specific commands.
 const OURS: &str = "gramme.";

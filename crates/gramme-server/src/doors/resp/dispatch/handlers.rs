@@ -1,4 +1,4 @@
-//! The functions of the commands that the door runs itself: those with `Run::Door` in the command table.
+//! The handlers of the commands that the door runs itself: those with `Run::Door` in the command table.
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::{acl, conflicts, flush, gramme, keyspace, publish, script, transaction};
@@ -12,25 +12,24 @@ use gramme_wire::resp::Reply;
 use std::pin::Pin;
 
 pub(crate) enum Handler {
-    /// Runs on the siblings of a key in any bucket. The function also gets the bucket of the connection, for commands
-    /// that name none.
+    /// Runs on the siblings of a key in any bucket. The function also gets the connection's bucket, as the default.
     Gramme(fn(&[Bytes], &'static str, &Service) -> Result<gramme::Command, Reply>),
     /// Runs on the state of the connection.
     Session(fn(&mut Client, &RespShard, &[Bytes]) -> Reply),
-    /// Does the same as `Session`, but may have to wait.
+    /// Like `Session`, but async.
     Connection(for<'a> fn(&'a mut Client, &'a RespShard, &'a [Bytes]) -> ReplyFuture<'a>),
     /// Runs on a whole bucket or on the node.
     Server(for<'a> fn(&'a RespShard, Scope, &'a [Bytes]) -> ReplyFuture<'a>),
     /// Sends a message to the subscribers of a channel.
     Publish,
-    /// Runs the command that follows as an argument, and answers with its steps too.
+    /// Runs the command given as its arguments, and includes the steps taken in the reply.
     Explain,
 }
 
-/// An answer for which the connection may have to wait.
+/// The reply of an async handler.
 pub(crate) type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Reply> + 'a>>;
 
-/// Returns `None` for a command over keys, and for a script.
+/// Returns `None` for key commands and scripts.
 pub(crate) fn handler(entry: &Entry) -> Option<Handler> {
     use Handler::{Connection, Explain, Gramme, Publish, Server, Session};
     Some(match entry.name {

@@ -15,7 +15,7 @@ use gramme_core::{Content, Key};
 use gramme_wire::resp::Reply;
 use gramme_wire::{Failure, Put, Reason};
 
-/// Whether two neighbours in a pipeline may run at the same time.
+/// Whether two adjacent commands of a pipeline may run concurrently.
 pub(crate) fn are_independent(one: &Command, other: &Command) -> bool {
     let is_narrow = |command: &Command| !command.may_use_any_key() && command.keys().count() <= KEYS_MAX;
     let share_a_key = || one.keys().any(|key| other.keys().any(|own| own == key));
@@ -56,7 +56,7 @@ pub(super) async fn run_alone(
     }
 }
 
-/// Lets the first home of a key add to it.
+/// Sends an increment to the key's first home.
 async fn add(client: &KeyClient<'_>, key: &Key, by: i64) -> Result<Reply, Box<Failure>> {
     needs_numbers(&client.shard.service).await?;
     let put = Put { op: gramme_wire::Op::add(by), ..client.put(key, Content::Value(Bytes::new())) };

@@ -1,5 +1,5 @@
-//! Runs commands with very many keys in parts, one after the other. If a command worked on a million keys without a
-//! pause, all other clients of this thread would have to wait.
+//! Splits commands with very many keys into parts that run one after another. Processing a million keys without yielding would stall all
+//! other clients of this thread.
 
 use super::command::Command;
 use crate::doors::resp::RespShard;
@@ -10,14 +10,13 @@ use bytes::Bytes;
 use gramme_commands::table::Entry;
 use gramme_wire::resp::Reply;
 
-/// Returns whether a command runs in parts. This is possible only if the command has the same result when it runs on
-/// some of its keys first and then on the others.
+/// Returns whether to split a command. That is possible only if running it on a few keys at a time gives the same result.
 pub(crate) fn has_parts(entry: &Entry, args: &[Bytes]) -> bool {
     args.len() > WHOLE_ARGS_MAX
         && matches!(entry.name, "del" | "unlink" | "exists" | "touch" | "mget" | "mset")
 }
 
-/// Runs a command in parts, up to the first part that fails.
+/// Runs a command in parts, stopping at the first that fails.
 pub(crate) async fn run(shard: &RespShard, scope: Scope, entry: &Entry, args: &[Bytes]) -> Reply {
     if entry.name == "mset" && args.len().is_multiple_of(2) {
         return wrong_number(entry.name);
@@ -75,5 +74,5 @@ fn too_large(bytes_max: usize) -> Reply {
 
 /// A command with more arguments is not atomic.
 const WHOLE_ARGS_MAX: usize = 64 << 10;
-/// How many arguments a part has. The number is even, since MSET has its arguments in pairs.
+/// The number of arguments per part. It is even, since MSET takes pairs.
 const PART_ARGS: usize = 8 << 10;

@@ -1,4 +1,4 @@
-//! Hands commands over keys to the node, which runs them in rounds (`docs/commands.md`).
+//! Submits key commands to the node, which runs them in rounds (`docs/commands.md`).
 
 use crate::doors::resp::RespShard;
 use crate::doors::resp::commands::script;
@@ -16,7 +16,7 @@ use gramme_wire::{Failure, Reason};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Returns a command as an executor gets it. A script is always named by its hash.
+/// Converts a command to the form that is sent to an executor. A script is always identified by its hash.
 pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: Scope) -> Command {
     let mut command = Command::new(scope.database as u8, args.to_vec());
     if let Some(Text { source, name }) = text {
@@ -28,7 +28,7 @@ pub(crate) fn command(entry: &Entry, args: &[Bytes], text: Option<Text>, scope: 
     command
 }
 
-/// Returns the run of neighbours in a pipeline, with the options of their connection.
+/// Builds a run from consecutive commands of a pipeline, with their connection's options.
 pub(crate) fn pipeline(shard: &RespShard, scope: Scope, commands: Vec<Command>) -> Run {
     let buffer_bytes_max = shard.service.memory.budget.buffer_bytes(usize::MAX) as u64;
     Run {
@@ -40,7 +40,7 @@ pub(crate) fn pipeline(shard: &RespShard, scope: Scope, commands: Vec<Command>) 
     }
 }
 
-/// Has commands run. Of a pipeline, only the first few may have run: the caller then sends the rest.
+/// Executes a run. For a pipeline, only the first few commands may have run; the caller then submits the rest.
 pub(crate) async fn run(
     shard: &RespShard,
     scope: Scope,
@@ -53,7 +53,7 @@ pub(crate) async fn run(
     loop {
         let ran = submit(shard, run.clone(), None).await?;
         let End::NeedsQuery(position, query) = &ran.end else { return Ok(ran) };
-        // The reply must show what the commands before its script have written.
+        // The query must see what the commands before its script have written.
         let Some(command) = run.commands.get_mut(*position as usize).filter(|_| ran.replies.is_empty())
         else {
             return Ok(ran);
@@ -77,7 +77,7 @@ pub(super) fn only_reply(mut replies: Vec<Reply>) -> Result<Reply, Box<Failure>>
     }
 }
 
-/// Runs a command whose client waits for elements. Another node guards what it takes, until the client has it.
+/// Runs a blocking command. Another node keeps the popped elements until the client has them.
 pub(super) async fn run_blocking(
     shard: &RespShard,
     scope: Scope,
@@ -94,14 +94,14 @@ pub(super) async fn run_blocking(
     match result {
         Ok(reply) => (reply, delivery.into_iter().collect()),
         Err(failure) => {
-            // If the elements may be gone, their guard puts them back.
+            // If the elements may have been popped, the other node puts them back.
             delivery.filter(|_| failure.outcome == Outcome::NotApplied).into_iter().for_each(Delivery::end);
             (Reply::Failed(failure), Vec::new())
         }
     }
 }
 
-/// Returns what a client that watches these keys of its database sees of them.
+/// Returns the current state of these keys of the client's database, for WATCH.
 pub(crate) async fn watch(
     shard: &RespShard,
     scope: Scope,

@@ -1,5 +1,5 @@
-//! Commands that wait until a key has something for them, such as BLPOP. The command runs again each time that one of its keys has
-//! changed, and the client's later commands wait behind it.
+//! Blocking commands such as BLPOP. The command is retried whenever one of its keys changes, and the client's later commands wait behind
+//! it.
 
 use super::command::Command;
 use crate::doors::resp::RespShard;
@@ -15,23 +15,23 @@ use gramme_wire::resp::Reply;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// A reply, with the elements that are on their way to the client with it.
+/// A reply, with the deliveries of the elements that it carries.
 type Served = (Reply, Vec<Delivery>);
 
-/// A command whose client waits.
+/// A blocked command.
 pub(crate) struct Waiting {
     pub(crate) command: Command,
-    /// The words of the command, to check its permissions again.
+    /// The command's arguments, to recheck its permissions.
     pub(crate) args: Vec<Bytes>,
     pub(crate) began: Began,
-    /// `None` to wait for ever.
+    /// The deadline, or `None` to wait forever.
     end: Option<tokio::time::Instant>,
     awaited: AwaitedType,
     place: Place,
     _blocked: Arc<()>,
 }
 
-/// What becomes of the first attempt of a blocking command.
+/// The result of a blocking command's first attempt.
 pub(crate) enum Started {
     Served(Served),
     Blocked(Box<Waiting>),
@@ -69,7 +69,7 @@ pub(crate) async fn start(shard: &RespShard, command: Command, args: &[Bytes], b
 }
 
 impl Waiting {
-    /// Resolves when the command should run again, or its time is over. The caller may drop this and call it again.
+    /// Resolves when the command should be retried, or has timed out. Cancel-safe.
     pub(crate) async fn due(&self) {
         match self.end {
             None => self.place.woken().await,
@@ -77,17 +77,17 @@ impl Waiting {
         }
     }
 
-    /// Runs the command again. Returns `None` if the client still waits.
+    /// Retries the command. Returns `None` if the client must keep waiting.
     pub(crate) async fn again(&mut self, shard: &RespShard) -> Option<Served> {
         self.began.at = Instant::now();
         let served = self.place.attempt(self.attempt(shard)).await;
         let is_over = self.end.is_some_and(|end| tokio::time::Instant::now() >= end);
-        // Redis answers this whatever the command would have found.
+        // On timeout, Redis replies with a null array regardless of the command.
         served.or_else(|| is_over.then_some((Reply::NoArray, Vec::new())))
     }
 
-    /// As in Redis, a key of another type does not end the wait. WRONGTYPE counts only once there is something to take, as
-    /// when the destination of BLMOVE is no list.
+    /// As in Redis, a key of another type does not end the wait. WRONGTYPE is returned only once there is something to pop, for example
+    /// when the destination of BLMOVE is not a list.
     async fn attempt(&self, shard: &RespShard) -> Option<Served> {
         let mut served = self.command.run_waiting(shard).await;
         if matches!(&served.0, Reply::Error(error) if error.starts_with("WRONGTYPE")) {
@@ -104,7 +104,7 @@ impl Waiting {
             AwaitedType::List => "LLEN",
             AwaitedType::SortedSet => "ZCARD",
             AwaitedType::Stream => "XLEN",
-            // The group has gone with its stream, so there is nothing left to wait for.
+            // The group was deleted with its stream, so there is nothing left to wait for.
             AwaitedType::Group(_) => return true,
         };
         for key in self.place.keys() {
@@ -121,7 +121,7 @@ fn is_nothing(reply: &Reply) -> bool {
     matches!(reply, Reply::Null | Reply::NoArray)
 }
 
-/// Returns an XREAD in which each `$` is replaced with the id of its stream's last entry, so that it means the same at each attempt.
+/// Returns the XREAD with each `$` replaced by the id of its stream's last entry, so that every attempt means the same.
 async fn with_last_ids(
     shard: &RespShard,
     scope: Scope,

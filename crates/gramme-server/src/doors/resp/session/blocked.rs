@@ -1,4 +1,4 @@
-//! A connection whose client is blocked, and CLIENT UNBLOCK, by which another client ends that.
+//! The state of a blocked connection, and CLIENT UNBLOCK.
 
 use super::Session;
 use crate::doors::resp::RespShard;
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, oneshot};
 
-/// The command for which a client waits. Its later commands wait too.
+/// The command on which a client is blocked. Its later commands wait too.
 pub(in crate::doors::resp) struct Blocked {
     awaited: Awaited,
     unblocking: Arc<Unblocking>,
@@ -35,7 +35,7 @@ impl Awaited {
         }
     }
 
-    /// Returns the reply as if the time were over.
+    /// Returns the reply for a timeout.
     fn timed_out(&self, shard: &RespShard) -> Reply {
         match self {
             Awaited::Keys(_) => Reply::NoArray,
@@ -44,7 +44,7 @@ impl Awaited {
     }
 }
 
-/// Where another client leaves its CLIENT UNBLOCK. It exists as long as the client is blocked.
+/// Receives another client's CLIENT UNBLOCK. It exists as long as the client is blocked.
 #[derive(Default)]
 pub(crate) struct Unblocking {
     request: Mutex<Option<Request>>,
@@ -53,7 +53,7 @@ pub(crate) struct Unblocking {
 
 struct Request {
     with_error: bool,
-    /// Dropped if the command has got its reply first.
+    /// Dropped if the command completes first.
     done: oneshot::Sender<()>,
 }
 
@@ -70,7 +70,7 @@ impl Session {
         self.waiting = Some(Blocked { awaited, unblocking });
     }
 
-    /// Resolves when the command for which the client waits should run again.
+    /// Resolves when the blocked command should be retried.
     pub(in crate::doors::resp) async fn is_due(&self) {
         let Some(Blocked { awaited, unblocking }) = &self.waiting else { return };
         if unblocking.request().is_none() {
@@ -81,8 +81,8 @@ impl Session {
         }
     }
 
-    /// Runs the command for which the client waits again. Answers if it has found something, if another client has unblocked it, or if
-    /// the client has lost the permission meanwhile.
+    /// Retries the blocked command. Replies if it has a result, if another client has unblocked it, or if the client has lost permission in
+    /// the meantime.
     pub(in crate::doors::resp) async fn try_again(&mut self, shard: &RespShard, out: &mut Outgoing) {
         let Some(Blocked { mut awaited, unblocking }) = self.waiting.take() else { return };
         let (request, started) = (unblocking.request().take(), Instant::now());
@@ -103,7 +103,7 @@ impl Session {
         };
         match answer {
             Some(answer) => {
-                // The time for which a client was blocked does not make its command slow.
+                // Time spent blocked does not count for the slow log.
                 let (op, began) = match awaited {
                     Awaited::Keys(command) => (command.command.op(), Began::new(command.args, started)),
                     Awaited::Copies(_) => (Op::Other, Began::new(Vec::new(), Instant::now())),
@@ -115,7 +115,7 @@ impl Session {
     }
 }
 
-/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`: answers 1 only if that is what has ended the wait.
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`: replies 1 only if this is what ended the wait.
 pub(super) async fn unblock(shard: &RespShard, id: &Bytes, reason: Option<&Bytes>) -> Result<Reply, Reply> {
     let with_error = match reason.map(word).as_deref() {
         None | Some("timeout") => false,

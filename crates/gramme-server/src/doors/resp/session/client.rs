@@ -15,7 +15,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Muted {
     No,
-    /// So many of the next replies.
+    /// This many of the next replies.
     Next(u8),
     All,
 }
@@ -90,8 +90,7 @@ impl Session {
                 });
                 Reply::Ok
             }
-            // A node never disconnects clients to free memory, and it has no eviction that reads could influence. So
-            // these options change nothing.
+            // A node evicts neither clients nor keys to free memory, so these options have no effect.
             ("no-evict" | "no-touch", [switch]) if matches!(&*word(switch), "on" | "off") => Reply::Ok,
             ("no-evict" | "no-touch", [_]) => Reply::err("syntax error"),
             (known, _) if SUBCOMMANDS.contains(&known) => wrong_number(&format!("client|{known}")),
@@ -174,7 +173,7 @@ fn list(clients: &[Arc<Client>], options: &[Bytes]) -> Reply {
     Reply::Verbatim(clients.iter().filter(is_wanted).map(|client| format!("{client}\n")).collect())
 }
 
-/// Returns whether clients of this type listen to messages, or `None` for a type that no client of this door has.
+/// Returns whether clients of this type are subscribers, or `None` for a type that this door never has.
 fn kind(name: &[u8]) -> Result<Option<bool>, Reply> {
     match &*String::from_utf8_lossy(name).to_ascii_lowercase() {
         "normal" => Ok(Some(false)),

@@ -1,5 +1,5 @@
-//! CLUSTER: tells clients in cluster mode where the nodes are, and which to ask for a key. Every node answers every key,
-//! so clients are never sent to another node. If a node fails, its slots go to the others.
+//! CLUSTER: tells cluster-mode clients where the nodes are, and which one to use for a key. Every node serves every key, so clients are
+//! never redirected. If a node fails, its slots move to the others.
 
 use super::sentinel::{others, parts, run_id};
 use super::{unknown_subcommand, word, wrong_number};
@@ -18,7 +18,7 @@ use gramme_wire::resp::Reply;
 use std::fmt::Write as _;
 use std::ops::Range;
 
-/// `CLUSTER question [argument]`.
+/// `CLUSTER subcommand [argument]`.
 pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, args: &[Bytes]) -> Reply {
     let service = &shard.service;
     let question = &*word(&args[1]);
@@ -36,7 +36,7 @@ pub(in crate::doors::resp) async fn cluster(shard: &RespShard, scope: Scope, arg
         ("info", []) => info(service, &readiness::look(service).await),
         ("slots" | "shards" | "nodes", []) => {
             let seen = readiness::look(service).await;
-            // The client asks the next node.
+            // The client then tries the next node.
             if let Some(lacking) = seen.lacking() {
                 return Reply::Error(format!("CLUSTERDOWN this node cannot serve: {lacking}"));
             }
@@ -65,7 +65,7 @@ struct Node {
     slots: Vec<Range<u16>>,
 }
 
-/// Returns the nodes that have told their Redis addresses, in order of id, so that all nodes deal the slots alike.
+/// Returns the nodes whose Redis addresses are known, sorted by id so that all nodes assign the slots identically.
 fn nodes(service: &Service, seen: &Readiness) -> Vec<Node> {
     let mut known = others(service);
     known.push((service.node(), service.cluster.hello.resp.clone()));
@@ -96,8 +96,8 @@ fn info(service: &Service, seen: &Readiness) -> Reply {
     Reply::Verbatim(lines.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect())
 }
 
-/// Returns the answer to CLUSTER SLOTS: each range with its node. A node has three elements, as before Redis 7: go-redis 8
-/// refuses a fourth, and no client needs it.
+/// Builds the CLUSTER SLOTS reply: each range with its node. A node has three elements, as before Redis 7, because go-redis 8 rejects a
+/// fourth and no client needs it.
 fn in_slots(nodes: &[Node]) -> Reply {
     let range = |node: &Node, range: &Range<u16>| {
         let place = vec![
@@ -110,7 +110,7 @@ fn in_slots(nodes: &[Node]) -> Reply {
     Reply::Array(nodes.iter().flat_map(|node| node.slots.iter().map(|it| range(node, it))).collect())
 }
 
-/// Returns a node in the answer to CLUSTER SHARDS. Each is a shard without replicas.
+/// Describes a node for CLUSTER SHARDS. Each is a shard without replicas.
 fn shard_of(node: &Node) -> Reply {
     let text = |text: &str| Reply::Text(text.to_owned());
     let health = if node.is_up { "online" } else { "fail" };
@@ -127,7 +127,7 @@ fn shard_of(node: &Node) -> Reply {
     Reply::Map(vec![(text("slots"), Reply::Array(slots)), (text("nodes"), Reply::Array(vec![described]))])
 }
 
-/// Returns a node's line in the answer to CLUSTER NODES.
+/// Returns a node's line in CLUSTER NODES.
 fn line(node: &Node, own: NodeId) -> String {
     let flags = match node.is_up {
         _ if node.id == own => "myself,master",
@@ -136,7 +136,7 @@ fn line(node: &Node, own: NodeId) -> String {
     };
     let link = if node.is_up { "connected" } else { "disconnected" };
     let Node { id, host, port, .. } = node;
-    // No node has a port for Redis's own protocol between nodes.
+    // The cluster bus port is 0, since no node has one.
     let mut line = format!("{} {host}:{port}@0 {flags} - 0 0 0 {link}", run_id(*id));
     for range in &node.slots {
         // Writing to a `String` never fails.
@@ -170,7 +170,7 @@ const QUESTIONS: [&str; 11] = [
     "shards",
     "nodes",
 ];
-/// What changes a Redis Cluster.
+/// The unsupported subcommands that reconfigure a Redis Cluster.
 const CHANGES: [&str; 14] = [
     "addslots",
     "addslotsrange",

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-/// The values of [`ENCODINGS`] at this node. They change nothing, and only CONFIG GET shows them.
+/// This node's values of [`ENCODINGS`]. They have no effect, and are only shown by CONFIG GET.
 pub(in crate::doors::resp) struct Encodings([AtomicI64; ENCODINGS.len()]);
 
 impl Default for Encodings {
@@ -130,7 +130,7 @@ fn failed(name: &str, why: &dyn Display) -> Reply {
     Reply::err(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {why}"))
 }
 
-/// The values that a parameter takes.
+/// The values that a parameter accepts.
 #[derive(Clone, Copy)]
 enum Values {
     Between(i64, i64),
@@ -173,7 +173,7 @@ const UNITS: [(&str, i64); 8] = [
     ("g", 1_000_000_000),
     ("gb", 1 << 30),
 ];
-/// The parameters that tune how Redis keeps values in memory: their names, their defaults and their values.
+/// The parameters that tune Redis's in-memory encodings: their names, defaults and valid values.
 const ENCODINGS: [(&[&str], i64, Values); 12] = [
     (&["hash-max-listpack-entries", "hash-max-ziplist-entries"], 512, COUNT),
     (&["hash-max-listpack-value", "hash-max-ziplist-value"], 64, Values::Memory),

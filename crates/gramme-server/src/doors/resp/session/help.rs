@@ -2,8 +2,7 @@
 
 use gramme_wire::resp::Reply;
 
-/// Returns the answer to `HELP` behind this command, or `None` if the command has no subcommands. The name must be in
-/// lower case.
+/// Returns the reply to `<command> HELP`, or `None` if the command has no subcommands. The name must be in lower case.
 pub(in crate::doors::resp) fn reply(command: &str) -> Option<Reply> {
     let (_, subcommands) = SUBCOMMANDS.iter().find(|(name, _)| *name == command)?;
     let name = command.to_ascii_uppercase();

@@ -1,5 +1,5 @@
-//! SENTINEL: tells clients which node to use. Every node acts as a Sentinel, and all name the same node as the master,
-//! whatever name the client asks for. Any node serves any command, so the master has no other duty.
+//! SENTINEL: tells clients which node to use. Every node acts as a Sentinel, and all report the same node as the master, whatever master
+//! name the client asks for. Any node serves any command, so the master has no special role.
 
 pub(in crate::doors::resp) mod failover;
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use gramme_core::NodeId;
 use gramme_wire::resp::Reply;
 
-/// `SENTINEL question [name]`.
+/// `SENTINEL subcommand [name]`.
 pub(in crate::doors::resp) async fn sentinel(shard: &RespShard, args: &[Bytes]) -> Reply {
     let service = &*shard.service;
     let question = &*word(&args[1]);
@@ -22,7 +22,7 @@ pub(in crate::doors::resp) async fn sentinel(shard: &RespShard, args: &[Bytes]) 
     }
     let master = failover.master(service).await;
     match (question, &args[2..], master) {
-        // Names no master until this node can serve, so that the client asks the next node.
+        // Report no master until this node is ready, so that the client tries the next node.
         ("masters", [], None) => Reply::Array(Vec::new()),
         ("get-master-addr-by-name", [_], None) => Reply::NoArray,
         ("master" | "sentinels" | "replicas" | "slaves" | "ckquorum", [_], None) => {
@@ -105,12 +105,12 @@ pub(super) fn parts(address: &str) -> (String, String) {
     (host.trim_matches(['[', ']']).to_owned(), port.to_owned())
 }
 
-/// Returns the id of a node with forty digits, as Redis has them.
+/// Returns a node's id padded to forty digits, like a Redis run id.
 pub(super) fn run_id(node: NodeId) -> String {
     format!("{:0>40}", node.to_string())
 }
 
 const QUESTIONS: [&str; 8] =
     ["masters", "master", "get-master-addr-by-name", "sentinels", "replicas", "slaves", "ckquorum", "myid"];
-/// The names of the master in the answer to a client that asks for all masters.
+/// The master names that SENTINEL MASTERS lists.
 const NAMES: [&str; 2] = ["mymaster", "gramme"];

@@ -15,7 +15,7 @@ use gramme_wire::resp::Reply;
 use gramme_wire::transact::Watched;
 use gramme_wire::{Failure, Reason};
 
-/// Returns what a client that watches these keys sees of them.
+/// Returns the current state of these keys, for WATCH.
 pub(in crate::doors::resp) async fn watch(
     client: &KeyClient<'_>,
     keys: &[Key],
@@ -38,7 +38,7 @@ async fn look(client: &KeyClient<'_>, keys: &[Key]) -> Result<Found, Box<Failure
     Ok(found)
 }
 
-/// Runs the commands of a transaction. The error is the reply to an EXEC that has changed nothing.
+/// Runs the commands of a transaction. The error is the reply to an EXEC that changed nothing.
 pub(in crate::doors::resp) async fn exec(
     session: &mut Session,
     shard: &RespShard,
@@ -61,19 +61,18 @@ pub(in crate::doors::resp) async fn exec(
 
 struct Run<'c> {
     shard: &'c RespShard,
-    /// What the watched keys hold. Once the transaction may have changed a key, it is an ordinary one.
+    /// The contents of the watched keys. A key is removed once the transaction may have changed it.
     found: Found,
-    /// Commands over keys that will run together.
+    /// Key commands that will run together.
     waiting: Vec<Command>,
     answers: Vec<Reply>,
-    /// The size of the answers, and what is reserved for the commands that have none yet.
+    /// The size of the replies so far, plus the bytes reserved for the remaining commands.
     replied: usize,
     has_written: bool,
 }
 
 impl Run<'_> {
-    /// Runs the commands in order. Commands over keys that follow each other run together, and all others run one by
-    /// one.
+    /// Runs the commands in order. Consecutive key commands run together, and all others one by one.
     async fn all(&mut self, session: &mut Session, commands: Vec<Vec<Bytes>>) -> Result<(), Refusal> {
         let max = Budget::new(self.shard.service.memory.budget.buffer_bytes(usize::MAX), 0).reply_bytes_max();
         let mut turn = Turn::begin();
@@ -105,7 +104,7 @@ impl Run<'_> {
                 }
                 Dispatched::Answered(answer) => answer,
             };
-            // The client must learn what became of a write.
+            // A write's reply is never dropped: the client must learn its outcome.
             if !writes && answer.size() > RESERVED_BYTES && self.replied + answer.size() > max {
                 answer = Exceeded::ReplyBytes(max).into();
             }
@@ -119,8 +118,8 @@ impl Run<'_> {
         self.answers.push(answer);
     }
 
-    /// Runs the commands in `waiting` together. If that fails and the transaction has written nothing yet, the whole
-    /// transaction is refused. If it has written something, each of these commands gets the error as its answer.
+    /// Runs the commands in `waiting` together. If that fails before the transaction has written anything, the whole transaction fails.
+    /// Otherwise each of these commands gets the error as its reply.
     async fn as_one(&mut self, session: &Session) -> Result<(), Refusal> {
         let waiting = std::mem::take(&mut self.waiting);
         let commands: Vec<&KeyCommand> = waiting.iter().filter_map(Command::for_transaction).collect();
