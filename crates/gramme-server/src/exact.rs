@@ -1,6 +1,5 @@
-//! The exact JSON form of a value: its type, bytes, metadata and expiry, with nothing replaced
-//! (`docs/format/entries.md`). Nodes send and accept it under the header `Gramme-Exact`, and
-//! `gramme export --format entries` writes it to files.
+//! The exact, lossless JSON form of a value: its type, bytes, metadata and expiry (`docs/format/entries.md`). Nodes send and accept it with
+//! the header `Gramme-Exact`, and `gramme export --format entries` writes it to files.
 //!
 //! Invariant: [`ExactValue::decode`] returns the value that the form was made from.
 
@@ -21,8 +20,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// A value in the exact form, parsed as far as is cheap. Values that releases before this form have listed parse too:
-/// they have no type.
+/// A value in the exact form, parsed only as far as is cheap. It also accepts values listed by releases that predate this form, which have
+/// no type.
 #[derive(Deserialize)]
 pub struct ExactValue<'j> {
     #[serde(rename = "type")]
@@ -53,7 +52,7 @@ pub struct Value {
     pub data: Data,
     pub content_type: Bytes,
     pub meta: Vec<(Bytes, Bytes)>,
-    /// When the value expires, in milliseconds since 1970.
+    /// When the value expires, as Unix time in milliseconds.
     pub expires_ms: Option<u64>,
 }
 
@@ -74,7 +73,7 @@ impl<'j> ExactValue<'j> {
         self.type_name.is_some()
     }
 
-    /// Whether the value is a stream with members that only a cluster of formats 3 stores.
+    /// Whether the value is a stream with fields that require cluster format 3.
     pub(crate) fn needs_groups(&self) -> bool {
         self.type_name.as_deref() == Some(Kind::Stream.name())
             && (self.groups.is_some() || self.max_deleted_id.is_some() || self.entries_added.is_some())
@@ -97,7 +96,7 @@ impl<'j> ExactValue<'j> {
         })
     }
 
-    /// Decodes and checks the whole value. `list_suffix` ends the names of list items, and must differ between writes.
+    /// Decodes and validates the whole value. `list_suffix` is appended to the names of list items, and must differ between writes.
     pub fn decode(&self, list_suffix: u64) -> Result<Value, String> {
         let data = match self.kind()? {
             Some(kind) => Data::Collection(self.edits(kind, list_suffix)?),
@@ -185,7 +184,7 @@ impl<'j> ExactValue<'j> {
     }
 }
 
-/// Refuses what a read could not return as a header.
+/// Rejects a value that a read could not return in a header.
 fn check_header_value(what: &str, value: &[u8]) -> Result<(), String> {
     let refusal = |_| format!("the {what} has a line break or another control character");
     HeaderValue::from_bytes(value).map(drop).map_err(refusal)

@@ -1,18 +1,17 @@
-//! Reads, writes and changes keys for the doors, which turn bytes into requests and answers into bytes.
+//! Reads and writes keys on behalf of the doors, which only parse requests and encode replies.
 //!
-//! ```text
-//! call      has the shard that owns a key serve a request
-//! client    the reads and writes of one command, with the options of its connection
-//! current   what a read says of a key
-//! legacy    runs commands without locks, in a cluster that has nodes of release 5ab0ddf3
-//! delivery  brings back what was taken for a client that did not get it
-//! arrivals  wakes clients that wait until a key changes
-//! pages     lists the keys of a bucket            cursor     where a client goes on with a list
-//! buckets   finds buckets, and empties them       databases  the buckets that Redis clients choose by number
-//! receipts  the writes of a connection, for WAIT
-//! unread    limits the memory for replies that clients have not read
-//! turn      pauses of long work, for other clients
-//! ```
+//! * `call`: sends a request to the shard that owns a key
+//! * `client`: the reads and writes of one command, with its connection's options
+//! * `current`: interprets the result of a read
+//! * `legacy`: runs commands without locks, in a cluster that has nodes of release 5ab0ddf3
+//! * `delivery`: restores popped elements that did not reach their client
+//! * `arrivals`: wakes clients that are blocked on a key
+//! * `pages`, `cursor`: list a bucket's keys, and resume a listing
+//! * `buckets`: lists and empties buckets
+//! * `databases`: the buckets that Redis clients select by number
+//! * `receipts`: a connection's writes, for WAIT
+//! * `unread`: limits the memory for replies that clients have not read
+//! * `time_slice`: makes long tasks yield to other clients
 
 mod arrivals;
 pub(crate) mod buckets;

@@ -1,4 +1,4 @@
-//! A node with users, each of whom lacks one right, for the tests of both doors.
+//! A test node for both doors, with users who each lack one permission.
 
 use crate::config::cluster_file::ClusterFile;
 use crate::config::settings::Settings;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
-/// The token of the settings.
+/// The node's `security.token`.
 pub(super) const ADMIN: &str = "correct-horse";
 
 pub(super) struct Node {
@@ -22,7 +22,7 @@ pub(super) struct Node {
     _server: Server,
 }
 
-/// For each right, a user who has all others, and that one only for a bucket which nobody asks for.
+/// Returns the user who has all other permissions, and this one only on a bucket that the tests do not use.
 pub(super) fn without(right: Right) -> &'static str {
     match right {
         Read => "no-reader",
@@ -71,7 +71,7 @@ pub(super) fn node() -> Node {
     let add = |(name, rights): (&'static str, &[&str])| {
         let body = serde_json::json!({ "add": true, "grant": rights, "token": true }).to_string();
         let path = format!("/v1/users/{name}");
-        // A new cluster knows after a moment that no older release has ever been there.
+        // A new cluster takes a moment to establish that it has never had an older release.
         let (status, answer) = loop {
             let (status, answer) = http(addresses.http, "POST", &path, Some(ADMIN), &body);
             if status != 409 {
@@ -88,7 +88,7 @@ pub(super) fn node() -> Node {
     Node { _directory: directory, addresses, tokens, _server: server }
 }
 
-/// Sends a request, and returns the status and the whole answer.
+/// Sends a request, and returns the status and the raw response.
 pub(super) fn http(
     at: SocketAddr,
     method: &str,
@@ -109,8 +109,8 @@ pub(super) fn http(
     (status, answer)
 }
 
-/// Returns the first line of the answer to the last of these commands, which one connection sends together. Each of the
-/// others must be answered with one line.
+/// Sends these commands together on one connection, and returns the first line of the last reply. Each earlier command must have a one-line
+/// reply.
 pub(super) fn redis(at: SocketAddr, commands: &[&str]) -> String {
     let mut socket = TcpStream::connect(at).unwrap();
     let sent: String = commands.iter().map(|command| format!("{command}\r\n")).collect();

@@ -1,4 +1,4 @@
-//! What the exact form has of a stream beside its entries: its counters and its consumer groups.
+//! The exact form of a stream's counters and consumer groups.
 
 use super::read::{Reader, each_item, stream_id};
 use super::write::View;
@@ -28,7 +28,7 @@ struct ConsumerJson {
     active_ms: Option<u64>,
 }
 
-/// The members of a stream that releases before formats 3 do not have.
+/// The stream fields that were added in format 3.
 #[derive(Serialize)]
 pub(crate) struct StreamState<'v> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,7 +77,7 @@ impl Serialize for Groups<'_> {
     }
 }
 
-/// An array of what a function's iterator yields.
+/// Serializes the iterator that a function returns as an array.
 struct List<F>(F);
 
 impl<F: Fn() -> I, I: Iterator<Item: Serialize>> Serialize for List<F> {

@@ -1,5 +1,5 @@
-//! Reads the elements of a collection from JSON. It builds no JSON tree and stops at the element limit, so the memory
-//! that a request takes is in proportion to its size.
+//! Parses the elements of a collection from JSON. It builds no JSON tree and stops at the element limit, so a request's memory use is
+//! proportional to its size.
 
 use super::{ExactValue, from_base64, groups};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ impl Reader {
             if edits.len() == COLLECTION_ELEMENTS_MAX {
                 return Err(format!("a collection may have {COLLECTION_ELEMENTS_MAX} elements"));
             }
-            // The name of a group is once in the JSON, and in each of its elements.
+            // A group's name appears once in the JSON, but is stored in each of its elements.
             name_bytes += edit.name.len() as u64;
             if name_bytes > COLLECTION_BYTES_MAX {
                 return Err(format!("a collection may have {COLLECTION_BYTES_MAX} bytes"));
@@ -83,7 +83,7 @@ impl Reader {
         value.groups.map_or(Ok(()), |json| groups::read(self, json, &mut add))
     }
 
-    /// Returns what [`gramme_core::collection::entries::value_of`] makes of the fields, without keeping them all in a list.
+    /// Encodes the fields like [`gramme_core::collection::entries::value_of`], without collecting them in a list first.
     fn stream_fields(&self, json: &RawValue) -> Result<Bytes, String> {
         let (mut value, mut count) = (Writer::new(), 0_u64);
         each_item(json, |field| {

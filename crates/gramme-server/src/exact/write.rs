@@ -15,7 +15,7 @@ pub(crate) struct View<'e> {
     encoding: Encoding,
 }
 
-/// How all strings of one collection are written. Each encoding is injective, so two fields never become one.
+/// How all strings of one collection are encoded. Each encoding is injective, so distinct fields stay distinct.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Encoding {
     Text,

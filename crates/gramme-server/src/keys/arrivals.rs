@@ -1,7 +1,7 @@
-//! The clients of this node that are blocked until a key has something for them.
+//! Tracks this node's clients that are blocked on a key.
 //!
-//! They stand in a line for each key and type. This node watches each such key at one of its homes. A change wakes the first
-//! client of each line, and a client that leaves wakes the next one. XREAD takes nothing away, so all its clients are woken.
+//! They wait in one queue per key and type. This node watches each such key at one of its homes. A change wakes the first client of each
+//! queue, and a client that leaves wakes the next. XREAD consumes nothing, so all its clients are woken.
 
 use super::ShardHandle;
 use super::call::Route;
@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// The pause after a node could not watch a key.
+/// The pause after a failed attempt to watch a key.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a client waits for those ahead of it to try first.
 const YIELD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ struct State {
     next_ticket: u64,
 }
 
-/// Clients by their tickets, which ascend in the order in which they blocked.
+/// Clients by ticket. Tickets increase in the order in which the clients blocked.
 type Line = BTreeMap<u64, Arc<Waiter>>;
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ impl Waiter {
     }
 }
 
-/// A client's place in the lines of its keys. Dropping it lets the next clients try.
+/// A client's position in the queues of its keys. Dropping it lets the next clients try.
 pub(crate) struct Place {
     arrivals: Arrivals,
     keys: Vec<Key>,
@@ -70,7 +70,7 @@ pub(crate) struct Place {
 }
 
 impl Arrivals {
-    /// Puts a client at the end of the lines of its keys.
+    /// Adds a client to the back of its keys' queues.
     pub(crate) fn join(&self, shard: &ShardHandle, keys: Vec<Key>, awaited: AwaitedType) -> Place {
         let mut state = self.lock();
         let (ticket, waiter) = (state.next_ticket, Arc::new(Waiter::default()));
@@ -100,7 +100,7 @@ impl Arrivals {
         self.yield_to_earlier(keys, awaited, u64::MAX).await;
     }
 
-    /// Returns once each line is empty before `ticket`, or its first client has just found nothing.
+    /// Returns once each queue has no client before `ticket`, or its first client has just found nothing.
     async fn yield_to_earlier(&self, keys: &[Key], awaited: &AwaitedType, ticket: u64) {
         let first_of = |key: &Key| {
             let state = self.lock();
@@ -117,7 +117,7 @@ impl Arrivals {
                 }
             }
         };
-        // A client that is stuck costs the others only their order.
+        // A stuck client only costs the others their FIFO order.
         let _ = tokio::time::timeout(YIELD_TIMEOUT, all_have_tried).await;
     }
 
@@ -156,7 +156,7 @@ impl Place {
         &self.keys
     }
 
-    /// Resolves when the client should try again. The caller may drop this and call it again.
+    /// Resolves when the client should try again. Cancel-safe.
     pub(crate) async fn woken(&self) {
         while self.waiter.wakeups.load(Ordering::SeqCst) <= self.attempted() {
             self.waiter.wakeup.notified().await;
@@ -167,7 +167,7 @@ impl Place {
         *self.waiter.attempted.borrow()
     }
 
-    /// Lets the clients ahead try first, and then makes an attempt. If that returns something, the caller must drop this place.
+    /// Lets the clients ahead try first, then makes an attempt. If it succeeds, the caller must drop this entry.
     pub(crate) async fn attempt<T>(&self, attempt: impl Future<Output = Option<T>>) -> Option<T> {
         self.arrivals.yield_to_earlier(&self.keys, &self.awaited, self.ticket).await;
         let wakeups = self.waiter.wakeups.load(Ordering::SeqCst);

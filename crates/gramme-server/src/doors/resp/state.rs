@@ -17,7 +17,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// A shard as Redis connections see it: with the state of this door.
+/// A shard, together with the Redis door's shared state.
 #[derive(Clone)]
 pub(crate) struct RespShard {
     pub(crate) shard: ShardHandle,
@@ -41,14 +41,14 @@ pub(crate) struct Shared {
     pub(super) compiling: tokio::sync::Mutex<()>,
     pub(super) encodings: Encodings,
     pub(super) failover: Failover,
-    /// Each client that waits holds a copy.
+    /// Each blocked client holds a clone, so the reference count is the number of blocked clients plus one.
     pub(super) blocked: Arc<()>,
-    /// Whether this node has been able to serve at any time since its start.
+    /// Whether this node has been ready at any time since it started.
     has_served: AtomicBool,
 }
 
 impl Shared {
-    /// Notes how many commands there were in the last second. Called once a second.
+    /// Samples the number of commands in the last second. Called once a second.
     pub(crate) fn sample(&self, service: &Service) {
         self.figures.sample(&RedisTally::of(&service.metrics.tallies()));
     }
@@ -58,8 +58,7 @@ impl Shared {
         self.failover.watch(service).await;
     }
 
-    /// Returns what this node waits for before it can serve for the first time, or `None` if it has been able to serve
-    /// already.
+    /// Returns what this node is waiting for before it first becomes ready, or `None` if it has already been ready.
     pub(super) async fn waits_for(&self, service: &Service) -> Option<String> {
         if self.has_served.load(Relaxed) {
             return None;

@@ -1,11 +1,11 @@
-//! Every command is tried without a password, with a wrong one, and by a user who lacks just the right that it needs.
-//! The commands come from the table that the door uses, so that a new one without a right fails here.
+//! Tries every command without a password, with a wrong one, and as a user who lacks only the required permission. The commands come from
+//! the door's own table, so a new command without a permission check fails here.
 
 use crate::doors::tests::{ADMIN, http, node, redis, without};
 use gramme_commands::table::{self, Entry, Needs};
 use gramme_core::gossip::user::Right;
 
-/// Commands whose right depends on their arguments, each with a user who may not run it.
+/// Commands whose permission depends on their arguments, each with a user who may not run it.
 const BY_ARGUMENTS: [(&str, &str); 35] = [
     ("acl list", "no-administrator"),
     ("acl setuser no-reader allkeys +@all", "no-administrator"),

@@ -1,4 +1,4 @@
-//! INFO and TIME, with which clients and tools look at a server before they use it.
+//! INFO and TIME, which clients and tools use to inspect a server.
 
 use super::sentinel::run_id;
 use crate::doors::resp::RespShard;
@@ -46,7 +46,7 @@ pub(in crate::doors::resp) async fn info(
     Reply::Verbatim(text)
 }
 
-/// Up to some release of 5.0, redis-py refuses cluster mode unless a bare INFO says `cluster_enabled:1`. Before 5.0 it names no library.
+/// Up to some 5.0 release, redis-py refuses cluster mode unless a bare INFO says `cluster_enabled:1`. Before 5.0 it sends no library name.
 fn may_be_old_redis_py(session: &super::Session) -> bool {
     let state = session.listed.client().state();
     state.library.is_empty()
@@ -130,7 +130,7 @@ async fn sections(shard: &RespShard, claims_cluster: bool) -> Vec<(&'static str,
     ]
 }
 
-/// Returns what the process takes in memory, and its limit.
+/// Returns the process's memory usage and limit.
 fn memory_lines(service: &Service) -> Vec<Line> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let memory = service.memory.read();
@@ -151,10 +151,10 @@ fn memory_lines(service: &Service) -> Vec<Line> {
     lines
 }
 
-/// Returns the processor time that the process has taken, in seconds, if the system says.
+/// Returns the process's CPU time in seconds, if the OS reports it.
 fn cpu_lines() -> Vec<Line> {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name of the process stands in brackets and may have blanks. The times are the 12th and 13th field behind it.
+    // The process name is in parentheses and may contain spaces. The times are the 12th and 13th fields after it.
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11);
     let seconds = fields.filter_map(|ticks| ticks.parse::<f64>().ok()).map(|ticks| ticks / TICKS_PER_S);
     ["used_cpu_user", "used_cpu_sys"].into_iter().zip(seconds.map(|time| format!("{time:.2}"))).collect()
@@ -168,11 +168,11 @@ pub(in crate::doors::resp) async fn buckets(service: &Service) -> Reply {
     }
 }
 
-/// `TIME`: answers the time of the cluster, in seconds and microseconds.
+/// `TIME`: returns the cluster's time, in seconds and microseconds.
 pub(in crate::doors::resp) fn time(service: &Service) -> Reply {
     let ms = service.cluster.time_ms();
     Reply::texts([(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()])
 }
 
-/// The unit of the times in `/proc`, whatever the kernel counts in.
+/// The unit of the times in `/proc`, regardless of the kernel's tick rate.
 const TICKS_PER_S: f64 = 100.0;

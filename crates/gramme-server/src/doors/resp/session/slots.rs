@@ -1,9 +1,9 @@
-//! The hash slots of Redis Cluster. Clients in cluster mode ask for each key the node that has the key's slot. Here that
-//! only spreads the load, since every node answers every key.
+//! The hash slots of Redis Cluster. Cluster-mode clients send each key to the node that owns its slot. In Gramme that only spreads the
+//! load, since every node serves every key.
 
 use std::ops::Range;
 
-/// Returns the slot of a key, as every client computes it: from the part in braces, if there is one.
+/// Returns a key's slot, as clients compute it: from the hash tag in braces, if there is one.
 pub(crate) fn of(key: &[u8]) -> u16 {
     let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
         let behind = &key[open + 1..];
@@ -22,8 +22,7 @@ fn crc16(bytes: &[u8]) -> u16 {
     })
 }
 
-/// Deals all slots out evenly to the nodes that are up. Returns the ranges of each node. When a node fails, only its slots
-/// move.
+/// Distributes all slots evenly among the nodes that are up, and returns each node's ranges. When a node fails, only its slots move.
 pub(super) fn deal(is_up: &[bool]) -> Vec<Vec<Range<u16>>> {
     let up: Vec<usize> = (0..is_up.len()).filter(|&node| is_up[node]).collect();
     let mut dealt = vec![Vec::new(); is_up.len()];
@@ -41,7 +40,7 @@ pub(super) fn deal(is_up: &[bool]) -> Vec<Vec<Range<u16>>> {
     dealt
 }
 
-/// Cuts a range into parts of the same length, as far as that is possible.
+/// Splits a range into parts of nearly equal length.
 fn parts(whole: Range<u16>, count: usize) -> impl Iterator<Item = Range<u16>> {
     let cut = move |at: usize| whole.start + (whole.len() * at / count) as u16;
     (0..count).map(move |part| cut(part)..cut(part + 1))

@@ -1,4 +1,4 @@
-//! SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE and their ends: what a connection listens to.
+//! A connection's subscriptions: SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE, and the matching UNSUBSCRIBE commands.
 
 use super::Session;
 use crate::doors::resp::RespShard;
@@ -15,13 +15,13 @@ use gramme_wire::resp::{Replies, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What a client has subscribed to, until its connection ends.
+/// A client's subscriptions. They end when this is dropped.
 pub(in crate::doors::resp) struct Subscriptions {
     service: Arc<Service>,
     subscriber: Arc<Subscriber>,
     /// The names for each subject.
     names: [BTreeSet<Bytes>; 3],
-    /// The revision of the users at which the client had the rights for them.
+    /// The revision of the users for which the client's permission to subscribe was last checked.
     revision: u64,
 }
 
@@ -36,7 +36,7 @@ impl Subscriptions {
         self.names[subject as usize].len()
     }
 
-    /// Returns the number that confirmations tell. Redis counts the channels of slots apart.
+    /// Returns the subscription count for a confirmation. Redis counts shard channels separately.
     fn told(&self, subject: Subject) -> Reply {
         Reply::Integer(match subject {
             Subject::ShardChannel => self.count(subject) as i64,
@@ -92,8 +92,8 @@ impl Session {
         Reply::Several(args[1..].iter().map(confirm).collect())
     }
 
-    /// `UNSUBSCRIBE [channel...]`, `PUNSUBSCRIBE [pattern...]` and `SUNSUBSCRIBE [channel...]`. Without names, each ends
-    /// all of its own kind.
+    /// `UNSUBSCRIBE [channel...]`, `PUNSUBSCRIBE [pattern...]` and `SUNSUBSCRIBE [channel...]`. Without names, each ends all subscriptions
+    /// of its kind.
     pub(in crate::doors::resp) fn unsubscribe(&mut self, _: &RespShard, args: &[Bytes]) -> Reply {
         let kind = word(&args[0]);
         let subject = subject_of(&kind);
@@ -101,7 +101,7 @@ impl Session {
             1 => self.subscriptions.names[subject as usize].iter().cloned().collect(),
             _ => args[1..].to_vec(),
         };
-        // No message of a channel may follow the confirmation that the client has left it.
+        // No message from a channel may follow its unsubscribe confirmation.
         let mut answers: Vec<Reply> = std::iter::from_fn(|| self.next_message()).collect();
         if given.is_empty() {
             let told = self.subscriptions.told(subject);
@@ -120,7 +120,7 @@ impl Session {
         self.version == Version::Resp2 && !self.subscriptions.is_empty()
     }
 
-    /// Returns the error for a command that a client cannot use now, since it could not tell the answer from messages.
+    /// Returns the error for a command that is not allowed in subscriber mode, where the client could not tell its reply from a message.
     pub(super) fn refuse_listener(&self, entry: &Entry) -> Option<Reply> {
         let is_allowed = entry.name.ends_with("subscribe") || AMONG_MESSAGES.contains(&entry.name);
         (self.listens() && !is_allowed).then(|| {
@@ -136,7 +136,7 @@ impl Session {
         !self.subscriptions.is_empty()
     }
 
-    /// Returns whether the client still has the rights for what it has subscribed to, if the users have changed.
+    /// Returns whether the client still has permission for its subscriptions. Rechecks only if the users have changed.
     pub(in crate::doors::resp) fn may_hear_on(&mut self, service: &Service) -> bool {
         let revision = service.cluster.users.revision();
         if !self.hears() || revision == self.subscriptions.revision {
@@ -152,7 +152,7 @@ impl Session {
         })
     }
 
-    /// Returns the client as the one that gets messages.
+    /// Returns the client's message receiver.
     pub(in crate::doors::resp) fn subscriber(&self) -> &Arc<Subscriber> {
         &self.subscriptions.subscriber
     }
@@ -161,8 +161,8 @@ impl Session {
         self.subscriptions.subscriber.next(self.who.as_ref()?)
     }
 
-    /// Moves messages that have come to the answers, as long as the client reads them. Returns `false` if too many waited,
-    /// and the client must go.
+    /// Moves pending messages into the output buffer, as long as the client keeps reading. Returns `false` if too many have piled up and
+    /// the client must be disconnected.
     pub(in crate::doors::resp) fn take_messages(&self, out: &mut Outgoing) -> bool {
         if !self.hears() {
             return true;
@@ -177,7 +177,7 @@ impl Session {
     }
 }
 
-/// Returns what a command subscribes to, or ends.
+/// Returns what kind of subscription a command starts or ends.
 pub(in crate::doors::resp) fn subject_of(command: &str) -> Subject {
     match command {
         "psubscribe" | "punsubscribe" => Subject::Pattern,
@@ -189,5 +189,5 @@ pub(in crate::doors::resp) fn subject_of(command: &str) -> Subject {
 pub(super) const SUBJECTS: [Subject; 3] = [Subject::Channel, Subject::Pattern, Subject::ShardChannel];
 /// The other commands that a subscriber may send with RESP2.
 const AMONG_MESSAGES: [&str; 4] = ["ping", "quit", "reset", "hello"];
-/// How many bytes of messages are written before the client has read them.
+/// How many bytes of messages may be buffered ahead of the client's reading.
 const AHEAD_BYTES: usize = 64 << 10;

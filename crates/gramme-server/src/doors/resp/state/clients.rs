@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 use tokio::sync::Notify;
 
-/// All clients that are connected, in the order in which they connected.
+/// All connected clients, in order of connection.
 #[derive(Default)]
 pub(crate) struct Clients {
     here: Mutex<BTreeMap<i64, Arc<Client>>>,
@@ -59,12 +59,12 @@ pub(crate) struct State {
     pub(crate) library_version: Bytes,
     pub(crate) protocol: i64,
     pub(crate) database: usize,
-    /// How many channels, patterns and channels of slots the client has subscribed to.
+    /// How many channels, patterns and shard channels the client has subscribed to.
     pub(crate) subscriptions: [usize; 3],
     /// The number of commands since MULTI; `None` outside a transaction.
     pub(crate) queued: Option<usize>,
     pub(crate) watched: usize,
-    /// The client's last command, and the time when this command arrived.
+    /// The client's last command, and when it arrived.
     pub(crate) command: &'static str,
     pub(crate) heard: Instant,
     /// Alive while the client is blocked.
@@ -88,7 +88,7 @@ impl Client {
         self.is_leaving.load(Ordering::Relaxed)
     }
 
-    /// Closes the client's connection, after the answers that are being written.
+    /// Closes the client's connection, after the replies that are being written.
     pub(crate) fn send_away(&self) {
         self.is_leaving.store(true, Ordering::Relaxed);
         self.leave.notify_one();
@@ -119,7 +119,7 @@ impl fmt::Display for Client {
     }
 }
 
-/// A client's place in the list, until its connection ends.
+/// A client's entry in the list, which is removed on drop.
 pub(crate) struct Listed {
     redis: Arc<super::Shared>,
     keys: Arc<keys::Shared>,
@@ -164,7 +164,7 @@ impl Drop for Listed {
     }
 }
 
-/// Resolves when somebody disconnects this client.
+/// Resolves when this client is killed.
 pub(crate) async fn sent_away(client: Arc<Client>) {
     client.leave.notified().await;
 }

@@ -1,4 +1,4 @@
-//! Remembers the latest slow commands, for SLOWLOG and LATENCY.
+//! Keeps the latest slow commands, for SLOWLOG and LATENCY.
 
 use super::clients::Client;
 use crate::doors::resp::session::{unknown_subcommand, wrong_number};
@@ -25,7 +25,7 @@ struct Slow {
 
 struct SlowCommand {
     id: i64,
-    /// The time of the answer, in milliseconds since 1970.
+    /// The time of the reply, as Unix time in milliseconds.
     at_ms: u64,
     took: Duration,
     args: Vec<Bytes>,
@@ -115,17 +115,17 @@ impl SlowCommand {
     }
 }
 
-/// A command that has begun and has no answer yet.
+/// A command that has started and has no reply yet.
 #[derive(Clone)]
 pub(crate) struct Began {
     pub(crate) at: Instant,
-    /// The first arguments of the command. `count` is the number of all its arguments.
+    /// The command's first arguments. `count` is the total number.
     args: Vec<Bytes>,
     count: usize,
 }
 
 impl Began {
-    /// Notes a command that began at `at`.
+    /// Records a command that started at `at`.
     pub(crate) fn new(args: Vec<Bytes>, at: Instant) -> Began {
         let count = args.len();
         Began { at, args: if count > ARGS_MAX { args[..ARGS_MAX].to_vec() } else { args }, count }

@@ -1,4 +1,4 @@
-//! The figures that INFO tells in the words of Redis, for dashboards that were made for it.
+//! The Redis-style statistics in INFO, for dashboards that were built for Redis.
 
 use super::RespShard;
 use crate::doors::resp::commands::keyspace;
@@ -14,23 +14,23 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-/// What INFO remembers between two calls.
+/// The state that INFO keeps between calls.
 #[derive(Default)]
 pub(crate) struct Figures {
-    /// The sizes of the databases, as they were counted last.
+    /// The database sizes from the last count.
     sizes: Mutex<Vec<Line>>,
-    /// Until when the node does not count again. Locked while it counts.
+    /// The earliest time of the next count. Locked while counting.
     rests_until: tokio::sync::Mutex<Option<Instant>>,
-    /// The number of commands a second ago, and how many came in that second.
+    /// The command total at the last sample, and the number of commands in the second before it.
     commands: AtomicU64,
     per_second: AtomicU64,
 }
 
-/// A name and a value of INFO.
+/// A field of INFO: its name and value.
 pub(crate) type Line = (&'static str, String);
 
 impl Figures {
-    /// Notes how many commands there were in the last second. Called once a second.
+    /// Samples the number of commands in the last second. Called once a second.
     pub(super) fn sample(&self, tally: &RedisTally) {
         let before = self.commands.swap(tally.commands, Relaxed);
         self.per_second.store(tally.commands.saturating_sub(before), Relaxed);
@@ -41,14 +41,14 @@ impl Figures {
         self.per_second.load(Relaxed)
     }
 
-    /// Returns the sizes of all databases that have keys. Some clients ask for INFO whenever they connect, so the node
-    /// spends at most a fiftieth of its time on counting. If that takes long, returns what it knew before.
+    /// Returns the sizes of all non-empty databases. Some clients send INFO on every connect, so the node spends at most 2% of its time
+    /// counting. If counting is slow, returns the previous result.
     pub(crate) async fn sizes(shard: &RespShard) -> Vec<Line> {
         let counting = spawn_local({
             let shard = shard.clone();
             async move { shard.redis.figures.count_again(&shard.service).await }
         });
-        // Ignores that the time may be over: the node goes on counting, for the next who ask.
+        // On timeout, the count continues in the background for later callers.
         let _ = timeout(Duration::from_millis(REQUEST_MS), counting).await;
         shard.redis.figures.sizes_known().clone()
     }
@@ -89,5 +89,5 @@ const NAMES: [&str; DATABASES] = [
     "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12", "db13",
     "db14", "db15",
 ];
-/// How many times as long as it took to count, the node does not count again.
+/// The pause between counts, as a multiple of the last count's duration.
 const REST: u32 = 50;

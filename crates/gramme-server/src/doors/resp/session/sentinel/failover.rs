@@ -1,8 +1,8 @@
-//! Chooses the node that Sentinel clients take for the master, and tells them when they must move. The master is the
-//! member with the lowest id that is up, so nodes that see the same members agree without an election.
+//! Chooses the node that Sentinel clients see as the master, and notifies them when it changes. The master is the live member with the
+//! lowest id, so nodes that see the same members agree without an election.
 //!
-//! Invariant: a node names a new master only together with publishing the change, so a client that asks once and then
-//! waits for `+switch-master` misses none.
+//! Invariant: a node publishes the change whenever it starts reporting a new master, so a client that asks once and then waits for
+//! `+switch-master` never misses one.
 
 use super::{NAMES, others, parts};
 use crate::peers::sentinel_events::{SDOWN, SWITCH_MASTER};
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// A node and the address of its Redis port.
 pub(super) type Node = (NodeId, String);
 
-/// What this node has told Sentinel clients.
+/// What this node has reported to Sentinel clients.
 #[derive(Default)]
 pub(in crate::doors::resp) struct Failover(Mutex<State>);
 
@@ -28,11 +28,11 @@ pub(in crate::doors::resp) struct Failover(Mutex<State>);
 struct State {
     /// The names under which clients have asked for the master, besides [`NAMES`]. Clients ignore events for other names.
     names: BTreeSet<String>,
-    /// The latest view, and when it was taken; `None` until the first Sentinel client comes.
+    /// The latest view, and when it was taken. `None` until the first Sentinel client appears.
     latest: Option<(Instant, View)>,
 }
 
-/// The members that clients can use, in order of id; none while this node cannot serve.
+/// The members that clients can use, sorted by id. Empty while this node is not ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct View(Vec<Node>);
 
@@ -40,7 +40,7 @@ impl Failover {
     /// Remembers a client's name for the master, so that events are published under it too.
     pub(super) fn remember(&self, name: &[u8]) -> Result<(), Reply> {
         let name = String::from_utf8_lossy(name);
-        // Events are words with spaces between them, so such a name could pass for an event about another address.
+        // Events are space-separated, so such a name could be mistaken for an event about another address.
         if NAMES.contains(&&*name) || name.contains(|c: char| c.is_whitespace() || c.is_control()) {
             return Ok(());
         }
@@ -83,13 +83,13 @@ impl Failover {
         master
     }
 
-    /// Publishes the events for Sentinel clients, from the first of them on. Never returns.
+    /// Publishes the events for Sentinel clients, starting when the first one appears. Never returns.
     pub(in crate::doors::resp) async fn watch(&self, service: &Service) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let subscribers = service.cluster.channels.count(Subject::Channel, &[Bytes::from(SWITCH_MASTER)]);
             if subscribers.iter().any(|(_, count)| *count > 0) {
-                // The client has asked another node for the master, and any member may have died since.
+                // The client got the master from another node, and any member may have died since.
                 self.lock().latest.get_or_insert_with(|| (Instant::now(), View(members(service))));
             }
             let is_in_use = self.lock().latest.is_some();
@@ -116,8 +116,9 @@ fn members(service: &Service) -> Vec<Node> {
 
 /// Returns the channel and the addresses of each event between two views.
 ///
-/// Clients are sent to the master also if another node has gone. They may be using that node: it names itself if it is
-/// cut off from the master, or runs an earlier release. For the same reason a node that can serve again names the master.
+/// Clients are also pointed to the master when any other node goes down, because they may be using that node: it reports itself as the
+/// master if it is partitioned from the real one, or runs an earlier release. For the same reason, a node announces the master when it
+/// becomes ready again.
 fn events(before: &View, now: &View, own_address: &str) -> Vec<(&'static str, String)> {
     let words = |address: &str| {
         let (host, port) = parts(address);
