@@ -1,4 +1,4 @@
-//! The threads and sockets around [`gramme_node`], whose code uses neither.
+//! The server: the threads and sockets around [`gramme_node`], which uses neither itself.
 //!
 //! Each module imports only from those below it, which `tests/server/layers.rs` enforces.
 //!

@@ -1,4 +1,4 @@
-//! Limits on connections and their memory, and other state of sockets.
+//! Limits on connections and their memory, and other socket state.
 
 pub(crate) mod caller;
 pub(crate) mod connection_limit;
@@ -18,11 +18,11 @@ pub(crate) enum Door {
     Resp,
 }
 
-/// The phases of a server's life.
+/// A server's lifecycle phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Serving,
-    /// The server takes no new clients and no new calls, and finishes the calls in flight.
+    /// The server accepts no new clients or calls, and finishes those in flight.
     Draining,
     Stopped,
 }

@@ -1,5 +1,4 @@
-//! Finds the buckets of the cluster, and deletes the keys of a bucket. The cluster keeps no list of buckets: their
-//! names are parts of the keys.
+//! Lists the cluster's buckets, and deletes a bucket's keys. The cluster keeps no list of buckets: their names are part of the keys.
 
 use super::Listing;
 use super::cursor::Cursor;
@@ -16,7 +15,7 @@ use gramme_wire::{Done, Failure, Put};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Returns the buckets that have a value, or settings other than the defaults, in order.
+/// Returns the buckets that have a value or non-default settings, sorted by name.
 pub(crate) async fn buckets(service: &Service) -> Result<Vec<String>, Box<Failure>> {
     let found = Names(Mutex::new(with_settings(service).await?));
     let partitions = (0..service.partitions()).map(|number| Ok(PartitionId(number as u16)));
@@ -26,7 +25,7 @@ pub(crate) async fn buckets(service: &Service) -> Result<Vec<String>, Box<Failur
     Ok(found.lock().iter().cloned().collect())
 }
 
-/// Returns the buckets that have settings other than the defaults.
+/// Returns the buckets that have non-default settings.
 async fn with_settings(service: &Service) -> Result<BTreeSet<String>, Box<Failure>> {
     match service.ask(REQUEST_MS, Request::Buckets).await {
         Response::Buckets(all) => {
@@ -99,8 +98,8 @@ pub(crate) struct Removed {
     pub(crate) next: Option<Cursor>,
 }
 
-/// Deletes keys of a bucket, starting at the cursor, until the limit for one call is reached. After the last key, the
-/// call also resets the bucket's settings to the defaults. Keys that others write meanwhile stay.
+/// Deletes keys of a bucket, starting at the cursor, up to the limit for one call. After the last key, also resets the bucket's settings to
+/// the defaults. Keys that are written concurrently survive.
 pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Result<Removed, Box<Failure>> {
     let mut removed = Removed { keys: 0, next: Some(from) };
     while let Some(at) = removed.next.take() {
@@ -122,7 +121,7 @@ pub(crate) async fn remove(service: &Service, bucket: &str, from: Cursor) -> Res
     Ok(removed)
 }
 
-/// Deletes the keys of a bucket, and calls `deleted` with the receipts of each page. Keys that others write meanwhile stay.
+/// Deletes the keys of a bucket, and calls `deleted` with the receipts of each page. Keys that are written concurrently survive.
 pub(crate) async fn clear(
     service: &Service,
     bucket: &str,
@@ -160,7 +159,7 @@ async fn clear_page(
     }
 }
 
-/// Returns whether a bucket has a value, or settings other than the defaults.
+/// Returns whether a bucket has a value or non-default settings.
 pub(crate) async fn is_used(service: &Service, bucket: &str) -> Result<bool, Box<Failure>> {
     if with_settings(service).await?.contains(bucket) {
         return Ok(true);
@@ -187,11 +186,11 @@ pub(crate) async fn is_used(service: &Service, bucket: &str) -> Result<bool, Box
 
 async fn delete(service: &Service, bucket: &str, key: &[u8], record: &Record) -> Result<Done, Box<Failure>> {
     let key = Key::new(bucket, key).map_err(|bad| {
-        Failure::not_applied(gramme_wire::Reason::Invalid(format!("a home sent a key that is none: {bad}")))
+        Failure::not_applied(gramme_wire::Reason::Invalid(format!("a home sent an invalid key: {bad}")))
     })?;
     let put = Put {
         context: Some(Context::of(record, None)),
-        // FLUSHDB sends no events in Redis.
+        // In Redis, FLUSHDB sends no keyspace notifications.
         events: service.cluster.channels.notifications().flags.is_on().then(Box::default),
         ..Put::new(key, Content::Tombstone, crate::os::random::request_id())
     };

@@ -1,4 +1,4 @@
-//! Has the shard that owns a key serve a request.
+//! Sends a request to the shard that owns its key.
 
 use super::receipts::Receipts;
 use crate::os::random::Random;
@@ -18,9 +18,9 @@ use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A way to the shards of this process.
+/// Routes calls to the shards of this process.
 pub(crate) trait Route {
-    /// Has the shard that owns the partition of a call serve it.
+    /// Sends a call to the shard that owns its partition.
     fn send(&self, call: Call) -> impl Future<Output = Response>;
 }
 
@@ -30,8 +30,8 @@ impl Route for Service {
     }
 }
 
-/// A shard, for the connections that live on its thread. It serves the calls for its own partitions at once; only the
-/// others move to another thread.
+/// A shard, as seen by the connections on its thread. Calls for its own partitions are served directly, and only the others move to another
+/// thread.
 #[derive(Clone)]
 pub(crate) struct ShardHandle {
     pub(crate) service: Arc<Service>,
@@ -57,7 +57,7 @@ impl Route for ShardHandle {
 }
 
 impl ShardHandle {
-    /// Whether Redis commands over the keys of this bucket run in rounds. A bucket with siblings keeps Dynamo's rules.
+    /// Whether Redis commands on this bucket run in rounds. A bucket with siblings keeps Dynamo's semantics.
     pub(crate) fn has_rounds(&self, bucket: &str) -> bool {
         self.service.cluster.has_rounds() && self.node.settings(bucket).mode == Mode::Lww
     }
@@ -83,7 +83,7 @@ impl ShardHandle {
         receipts.into_iter().for_each(|receipt| self.receipts.borrow_mut().add(receipt));
     }
 
-    /// Asks the homes whether they have the writes of a receipt, until so many have said so.
+    /// Asks the homes whether they have a receipt's writes, until `wanted` of them have confirmed.
     pub(crate) async fn confirm(&self, receipt: Receipt, wanted: u8) {
         if let Response::Confirmed(homes) =
             self.send(Call::new(REQUEST_MS, Request::Confirm(receipt, wanted))).await
@@ -104,8 +104,8 @@ pub(crate) async fn get(route: &impl Route, timeout_ms: u64, get: Get) -> Result
     }
 }
 
-/// Makes the value of a write expire at this time, or never. Older releases take only a time to live, and count it from
-/// the moment of the write, which is a few milliseconds later.
+/// Sets a write's absolute expiry time, or no expiry. Older releases accept only a TTL, and count it from the moment of the write, a few
+/// milliseconds later.
 pub(crate) fn expiring_at(service: &Service, put: Put, expires_ms: Option<u64>) -> Put {
     let ttl_ms = expires_ms.map_or(0, |at| at.saturating_sub(service.cluster.time_ms()).max(1));
     let expires_ms = expires_ms.filter(|_| service.cluster.users.level() >= NUMBERS_FROM);

@@ -1,5 +1,5 @@
-//! The reads and writes of one command: with the options of the client's connection, and with the steps that the nodes
-//! took, if the client asked for them.
+//! Performs one command's reads and writes with its connection's options, and records the steps that the nodes took if the client asked for
+//! them.
 
 use super::call::{self, ShardHandle};
 use crate::peers::Delivery;
@@ -18,12 +18,12 @@ use std::cell::RefCell;
 
 pub(crate) struct KeyClient<'s> {
     pub(crate) shard: &'s ShardHandle,
-    /// R and W for reads and writes that do not name them. With `None` the bucket's settings apply.
+    /// R and W for reads and writes that do not specify them. With `None`, the bucket's settings apply.
     pub(crate) r: Option<Level>,
     pub(crate) w: Option<Level>,
     /// The steps that were taken, one line each; `None` if the client does not want them.
     steps: Option<RefCell<Vec<String>>>,
-    /// What the command has taken out of collections; `None` unless the client waits for that.
+    /// The elements that the command has popped. `None` unless it is a blocking command.
     pub(super) deliveries: Option<RefCell<Vec<Delivery>>>,
 }
 
@@ -38,12 +38,12 @@ impl KeyClient<'_> {
         KeyClient { shard, r, w, steps: explain.then(RefCell::default), deliveries: None }
     }
 
-    /// Makes the client of a command that waits for elements.
+    /// Turns this into the client of a blocking command.
     pub(crate) fn waiting(self) -> Self {
         KeyClient { deliveries: Some(RefCell::default()), ..self }
     }
 
-    /// Returns what is on its way to the client.
+    /// Takes the deliveries of the elements that the command has popped.
     pub(crate) fn take_deliveries(&self) -> Vec<Delivery> {
         self.deliveries.as_ref().map(RefCell::take).unwrap_or_default()
     }
@@ -81,12 +81,12 @@ impl KeyClient<'_> {
         done
     }
 
-    /// Makes a write that leaves all options to the bucket, under a new name.
+    /// Builds a write with a new request id and the bucket's default options.
     pub(crate) fn put(&self, key: &Key, content: Content) -> Put {
         Put::new(key.clone(), content, self.shard.random.request_id())
     }
 
-    /// Makes a write of a value that lives until then.
+    /// Builds a write with the given expiry.
     pub(crate) fn put_until(&self, key: &Key, content: Content, expiry: Expiry) -> Put {
         let cluster = &self.shard.service.cluster;
         let expires_ms = match expiry {
@@ -97,13 +97,12 @@ impl KeyClient<'_> {
         Put { ttl_ms: expiry.ttl_ms(cluster.time_ms()), expires_ms, ..self.put(key, content) }
     }
 
-    /// Whether several nodes can add to a number under this key at the same time. In a `siblings` bucket each would leave
-    /// a value of its own.
+    /// Whether concurrent increments of this key merge. In a `siblings` bucket, each node would leave its own value.
     pub(crate) fn merges(&self, key: &Key) -> bool {
         self.shard.node.settings(key.bucket()).mode == Mode::Lww
     }
 
-    /// Notes the steps of a request for a key, if the client wants them.
+    /// Records the steps of a request for a key, if the client wants them.
     fn note(&self, key: Option<Key>, steps: &[String]) {
         if let (Some(lines), Some(key)) = (&self.steps, key) {
             let key = String::from_utf8_lossy(key.key());
@@ -112,7 +111,7 @@ impl KeyClient<'_> {
     }
 }
 
-/// Refuses to write numbers and collections while the cluster may have nodes that cannot read them.
+/// Fails while the cluster may have nodes that cannot read counters and collections.
 pub(crate) async fn needs_numbers(service: &Service) -> Result<(), Box<Failure>> {
     if service.reaches_level(NUMBERS_FROM).await {
         return Ok(());

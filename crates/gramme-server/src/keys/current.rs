@@ -1,4 +1,4 @@
-//! What a read says of a key's present value.
+//! Derives a key's current value from the result of a read.
 
 use crate::text::time;
 use gramme_commands::Current;
@@ -11,8 +11,8 @@ pub(crate) fn current(got: &Got) -> Current<'_> {
     Current::from_record(&got.record, got.mode, got.now_ms)
 }
 
-/// Returns the condition that a key is still as it was read. That of a key without a value does not name its tombstone: homes remove
-/// that at different times, so the coordinator may no longer have it.
+/// Returns the condition that a key is unchanged since it was read. For a deleted key it does not refer to the tombstone: homes reclaim
+/// tombstones at different times, so the coordinator may no longer have it.
 pub(crate) fn unchanged(got: &Got) -> Expect {
     match got.record.values(got.now_ms).next() {
         None => Expect::Absent,
@@ -20,7 +20,7 @@ pub(crate) fn unchanged(got: &Got) -> Expect {
     }
 }
 
-/// Returns when a value was set. A number that began with an addition tells no time.
+/// Returns when a value was written. A counter that was created by an increment has no timestamp.
 pub(crate) fn written_at(sibling: &Sibling) -> Option<String> {
     Some(sibling.stamp.ms()).filter(|&ms| ms > 0).map(time::iso)
 }
@@ -39,8 +39,8 @@ mod tests {
         Got { record, mode: Mode::Lww, now_ms: 2000, context, acks: Default::default(), explain: Vec::new() }
     }
 
-    /// For some seconds after a DEL, one home had the tombstone and the first home no longer did. Commands that relied on the key then
-    /// failed with TRYAGAIN, and workers of rq ended.
+    /// For a few seconds after a DEL, one home may have the tombstone while the first home has reclaimed it. Commands that depend on the
+    /// key must not fail with TRYAGAIN then: that error stops rq's workers.
     #[test]
     fn a_command_that_finds_a_key_deleted_does_not_rely_on_its_tombstone() {
         assert_eq!(unchanged(&read(Content::Tombstone)), Expect::Absent);

@@ -1,5 +1,4 @@
-//! A position in a bucket from which a client continues: a partition, and a key in that partition. Lists go through the
-//! partitions in order.
+//! The position from which a client resumes listing a bucket: a partition, and a key in it. Listings visit the partitions in order.
 
 use bytes::Bytes;
 use gramme_core::PartitionId;
@@ -11,7 +10,7 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    /// Reads a text that [`Cursor::text`] wrote; `0` is the beginning.
+    /// Parses the output of [`Cursor::text`]. `0` is the beginning.
     pub(crate) fn read(text: &[u8], partitions: usize) -> Option<Cursor> {
         let text = std::str::from_utf8(text).ok()?;
         let (partition, after) = match text.split_once('-') {
@@ -22,7 +21,7 @@ impl Cursor {
         Some(Cursor { partition: PartitionId(partition), after })
     }
 
-    /// Writes the number of the partition, and the key in hexadecimal digits.
+    /// Formats the cursor as the partition number and the key in hexadecimal.
     pub(crate) fn text(&self) -> String {
         let partition = self.partition.0;
         match &self.after {

@@ -1,4 +1,4 @@
-//! The databases that Redis clients choose by number. Each is a bucket of mode `lww`.
+//! The databases that Redis clients select by number. Each is a bucket in mode `lww`.
 
 use super::{ShardHandle, buckets};
 use crate::service::{Service, failure_of};
@@ -11,30 +11,29 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// The reasons why a database cannot be used.
+/// Why a database cannot be used.
 #[derive(Clone)]
 pub(crate) enum Closed {
-    /// Somebody uses its bucket for something else.
+    /// Its bucket is in use for something else.
     Taken,
-    /// The cluster could not say whether the database can be used.
+    /// The cluster could not determine whether the database is usable.
     Failed(Box<Failure>),
 }
 
-/// What the clients share who choose the same database for the first time. One of them prepares it, and the others wait
-/// for the result: after a deployment there may be thousands.
+/// Coalesces the first use of each database: one client prepares it, and the others wait for the result. After a deployment there may be
+/// thousands of them.
 #[derive(Default)]
 pub(crate) struct Openings([Opening; DATABASES]);
 
 #[derive(Default)]
 struct Opening {
     ended: AtomicUsize,
-    /// The reason why the last attempt failed. Locked during an attempt.
+    /// The error of the last attempt. Locked during an attempt.
     last: Mutex<Option<Closed>>,
 }
 
-/// Prepares a database for use. When a client first chooses it, its bucket gets the mode `lww` at every node. If
-/// somebody already uses a bucket of that name that keeps siblings, the bucket stays as it is, and the database cannot
-/// be used.
+/// Prepares a database for use. When it is first selected, its bucket is set to mode `lww` on every node. If a bucket of that name is
+/// already in use with siblings, it is left unchanged, and the database cannot be used.
 pub(crate) async fn open(shard: &ShardHandle, number: usize) -> Result<(), Closed> {
     let service = &shard.service;
     if number == 0 || is_open(service, number).await == Ok(true) {
@@ -63,14 +62,13 @@ async fn prepare(service: &Service, number: usize) -> Result<(), Closed> {
                 other => Err(Closed::Failed(failure_of(other))),
             };
         }
-        // Waits for gossip: another node may have opened the database a moment ago, and this node may not know that
-        // yet.
+        // Wait for gossip: another node may have just opened the database.
         tokio::time::sleep(Duration::from_millis(GOSSIP_MS)).await;
     }
     Err(Closed::Taken)
 }
 
-/// Returns whether a client has chosen this database before.
+/// Returns whether a client has selected this database before.
 pub(crate) async fn is_open(service: &Service, number: usize) -> Result<bool, Box<Failure>> {
     Ok(service.settings_of(BUCKETS[number]).await?.mode == Mode::Lww)
 }
@@ -80,5 +78,5 @@ pub(crate) fn usual(bucket: &str) -> BucketSettings {
     if BUCKETS.contains(&bucket) { BucketSettings { mode: Mode::Lww, ..settings } } else { settings }
 }
 
-/// How many times a node checks a bucket before it concludes that somebody uses the bucket for something else.
+/// How many times a node checks a bucket before concluding that it is in use for something else.
 const LOOKS: usize = 3;

@@ -1,5 +1,4 @@
-//! Sees to it that elements which leave a collection for a client that has waited for them reach some client, though a node fails:
-//! see [`crate::peers::deliveries`].
+//! At-least-once delivery for blocking pops, even if a node fails. See [`crate::peers::deliveries`].
 
 use super::call::ShardHandle;
 use super::client::KeyClient;
@@ -17,8 +16,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::sleep;
 
 impl KeyClient<'_> {
-    /// Has another node look after the elements that a change takes out of a collection, if the client waits for them. A change that
-    /// moves an element to another place delivers nothing.
+    /// For a blocking command, gives another node a copy of the elements that a change pops. A change that moves an element to another
+    /// position delivers nothing.
     pub(super) fn begin_delivery(&self, key: &Key, change: &Change, found: Option<&Got>) -> Option<Delivery> {
         let (_, Some((edits, _))) = (self.deliveries.as_ref()?, &change.edits) else { return None };
         let before = found?.record.siblings().iter().find_map(elements_of)?;
@@ -30,7 +29,7 @@ impl KeyClient<'_> {
         self.shard.relay.deliver(Taken { key: key.clone(), kind: edits.kind, elements })
     }
 
-    /// Notes what has become of the change. If it may have happened and the client gets an error, the elements come back.
+    /// Records the outcome of the change. If it may have been applied but the client gets an error, the elements are put back.
     pub(super) fn follow_delivery(&self, delivery: Option<Delivery>, done: &Result<Done, Box<Failure>>) {
         let (Some(delivery), Some(deliveries)) = (delivery, &self.deliveries) else { return };
         match done {
@@ -41,7 +40,7 @@ impl KeyClient<'_> {
     }
 }
 
-/// Puts elements back that another node has taken, and that its client did not get in time.
+/// Puts back the elements that other nodes popped but did not deliver in time. Runs until the channel closes.
 pub(crate) async fn put_back_for_ever(shard: ShardHandle, mut overdue: UnboundedReceiver<Taken>) {
     while let Some(taken) = overdue.recv().await {
         let (shard, key) = (shard.clone(), taken.key.clone());
@@ -65,7 +64,7 @@ pub(crate) async fn put_back_for_ever(shard: ShardHandle, mut overdue: Unbounded
     }
 }
 
-/// Puts back those elements that are gone, in their old places. Returns how many they were.
+/// Puts the missing elements back in their old positions. Returns how many there were.
 async fn put_back(shard: &ShardHandle, taken: &Taken) -> Result<usize, Box<Failure>> {
     let client = KeyClient::new(shard, None, None, false);
     let got = client.read(&taken.key).await?;
@@ -83,6 +82,6 @@ async fn put_back(shard: &ShardHandle, taken: &Taken) -> Result<usize, Box<Failu
     Ok(count)
 }
 
-/// How often a node tries to put elements back.
+/// How many times a node tries to put elements back.
 const ATTEMPTS_MAX: usize = 60;
 const BETWEEN: Duration = Duration::from_secs(1);

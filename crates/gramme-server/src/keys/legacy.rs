@@ -1,9 +1,8 @@
-//! Runs commands over keys: reads what they look at, runs them in order on a draft of it, and writes each key that they
-//! have changed once. No other code of the Redis door writes keys.
+//! Runs key commands without locks: reads the keys that they need, runs the commands in order on a draft, and writes each changed key once.
 //!
-//! If the answer of a command depends on what a key holds, the key is written only if it has not changed since. If another
-//! client has changed it, the key is read again, and all commands run again on its new value. Values are written before
-//! keys are deleted, so that a reader always finds a renamed key under one of its names.
+//! If a command's reply depends on a key's contents, the key is written only if it has not changed since the read. If another client has
+//! changed it, the key is read again and all commands are rerun. Values are written before keys are deleted, so that a reader always finds
+//! a renamed key under one of its names.
 
 mod busy;
 mod write;
@@ -30,28 +29,28 @@ use gramme_wire::{Failure, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::SemaphorePermit;
 
-/// The reasons why commands get no answers of their own.
+/// Why the commands failed as a whole, without individual replies.
 pub(crate) enum Refusal {
-    /// A watched key has changed since its client saw it. Nothing was written.
+    /// A watched key has changed since WATCH. Nothing was written.
     Changed,
     /// The cluster could not run the commands. The failure says whether something may have been written.
     Failed(Box<Failure>),
 }
 
-/// The keys that were read, with what they held.
+/// The keys that were read, with their contents.
 pub(crate) type Found = BTreeMap<Key, Got>;
 
-/// What has become of commands.
+/// The result of committing commands.
 pub(crate) struct Committed {
     /// The reply of each command, or the reason why one of its keys could not be written.
     pub(crate) answers: Vec<Result<Reply, Box<Failure>>>,
     /// The keys that may have changed.
     pub(crate) changed: Vec<Key>,
-    /// The query to which a script needs the door's reply.
+    /// A query that the door must run for a script.
     wanted_query: Option<Bytes>,
 }
 
-/// The keys that were read, as they are at one time.
+/// The keys that were read, evaluated at one point in time.
 struct Snapshot<'f>(&'f Found, u64);
 
 impl Source for Snapshot<'_> {
@@ -61,7 +60,7 @@ impl Source for Snapshot<'_> {
     }
 }
 
-/// Runs one command over the keys of a bucket. Returns its reply, or the query that a script needs answered first.
+/// Runs one key command. Returns its reply, or a query that must be run for its script first.
 pub(crate) async fn commit_one(
     client: &KeyClient<'_>,
     command: &KeyCommand,
@@ -77,8 +76,8 @@ pub(crate) async fn commit_one(
     }
 }
 
-/// Runs commands over the keys of one bucket. `found` has the keys that were read already. If a watched key changes before
-/// anything is written, nothing is. `replied` is the size of the replies that their transaction has already.
+/// Runs commands on the keys of one bucket. `found` has the keys that were already read. If a watched key changes before the first write,
+/// nothing is written. `replied` is the size of the transaction's replies so far.
 pub(crate) async fn commit(
     client: &KeyClient<'_>,
     commands: &[&KeyCommand],
@@ -101,7 +100,7 @@ pub(crate) async fn commit(
         turn: None,
     };
     let mut unread = unread(commands, &work.found);
-    // Other commands may look at the values too.
+    // With several commands, another one may need the values.
     let only_presence =
         matches!(commands, [one] if matches!(one.looks(), Looks::Nothing | Looks::Hopes | Looks::Presence));
     let queues = &client.shard.keys.busy;
@@ -127,7 +126,7 @@ pub(crate) async fn commit(
                 return Err(work.refusal(Reason::Invalid(limit.to_string())));
             }
             if let Some(turn) = &mut turn {
-                // Only a few transactions at a time may keep large replies while others run.
+                // Only a few transactions at a time may hold large replies across a yield.
                 if draft.budget.replied() > UNREAD_PAUSE_BYTES && work.turn.is_none() {
                     work.turn = client.shard.keys.unread.turn(&client.shard.metrics).await;
                 }
@@ -147,7 +146,7 @@ pub(crate) async fn commit(
                 };
                 if !stale.is_empty() {
                     drop(alone);
-                    // The command ahead in the queue may be waiting for this turn.
+                    // The command ahead in the queue may be waiting for this permit.
                     work.turn = None;
                     let whole = written().cloned().chain(stale.clone()).map(|key| (key, Part::Whole));
                     alone = match part {
@@ -183,16 +182,16 @@ pub(crate) async fn commit(
     Err(Refusal::Failed(busy(outcome)))
 }
 
-/// Returns the bucket whose settings matter to these commands: a later command may look at the expiry that the bucket gave
-/// to an earlier one, and of several values none is written if one is too large.
+/// Returns the bucket whose settings these commands need. A later command may read the default TTL that an earlier one got, and if one of
+/// several values is too large, none may be written.
 fn bucket_of<'c>(commands: &[&'c KeyCommand]) -> Option<&'c str> {
     let has_several = commands.len() > 1 || commands.iter().any(|command| command.keys().count() > 1);
     let first = commands.iter().flat_map(|command| command.keys()).next()?;
     has_several.then(|| first.bucket())
 }
 
-/// Returns the keys that must be read first: those that a command looks at before an earlier command has set them. Keys
-/// in `found` are left out.
+/// Returns the keys that must be read first: those that a command reads before an earlier command has set them. Keys in `found` are
+/// omitted.
 fn unread(commands: &[&KeyCommand], found: &Found) -> Vec<Key> {
     let (mut unread, mut set) = (BTreeSet::new(), BTreeSet::new());
     for command in commands {
@@ -206,7 +205,7 @@ fn unread(commands: &[&KeyCommand], found: &Found) -> Vec<Key> {
     unread.into_iter().cloned().collect()
 }
 
-/// Returns the part of a key that a change relies on, if that is not the whole.
+/// Returns the part of a key that a change depends on, unless it is the whole key.
 fn part_of(change: &Change) -> Option<Part> {
     match (change.over, &change.edits) {
         (Over::Elements(Some(index)), _) => Some(Part::Index(index)),
@@ -219,12 +218,12 @@ struct Work<'e, 'c> {
     client: &'e KeyClient<'c>,
     is_watched: &'e dyn Fn(&Key) -> bool,
     settings: Option<BucketSettings>,
-    /// What the keys held before the commands.
+    /// The keys' contents before the commands.
     found: Found,
     /// The changes that were written, and the contexts of those writes.
     written: BTreeMap<Key, (Change, Context)>,
     failed: BTreeMap<Key, Failure>,
-    /// Held while many bytes of values are gathered.
+    /// Held while a large amount of value data is being collected.
     turn: Option<SemaphorePermit<'e>>,
 }
 
@@ -241,7 +240,7 @@ impl Work<'_, '_> {
             left = rest;
             for (key, got) in some.iter().zip(join_all(some.iter().map(|key| self.client.read(key))).await) {
                 match got {
-                    // A large collection takes no memory here, and its size says how long a delete may take.
+                    // A large collection takes no extra memory here, and its size determines the timeout of a delete.
                     Ok(got) if only_presence && got.record.large_collections().next().is_none() => {
                         let got = Got { record: got.record.without_values(), ..got };
                         self.found.insert(key.clone(), got);
@@ -283,8 +282,8 @@ impl Work<'_, '_> {
         let mut stale = Vec::new();
         for turn in self.turns(wanted) {
             if let Some(failure) = self.failed.values().next() {
-                // After a failed write nothing more is written. A later turn might delete a value that could not be
-                // copied to another key, and other writes would probably wait in vain for the same nodes.
+                // Stop writing after a failure. A later phase might delete a value that could not be copied to another key, and other
+                // writes would probably wait in vain for the same nodes.
                 let failure = Failure { outcome: Outcome::NotApplied, ..failure.clone() };
                 self.failed.extend(turn.into_iter().map(|(key, _)| (key, failure.clone())));
                 continue;
@@ -315,8 +314,8 @@ impl Work<'_, '_> {
         Ok(stale)
     }
 
-    /// Returns the change that gives a key back what it held before the commands: an earlier run of them has written the key,
-    /// and this run leaves it as it is.
+    /// Returns the change that restores a key's original contents. It is needed when an earlier attempt wrote the key, and this attempt
+    /// does not.
     fn before(&self, key: &Key) -> Change {
         let held = self.found.get(key).and_then(|got| current(got).sibling());
         let (sibling, over) = match held {
@@ -326,9 +325,9 @@ impl Work<'_, '_> {
         Change { sibling, by_bucket: false, over, sum: None, edits: None }
     }
 
-    /// Divides the writes into turns. The writes of one turn go out at the same time. Values come before deletions, so that an item
-    /// which moves to another list is never in neither. Watched keys come first and one by one, since a change of a watched key
-    /// still stops the whole transaction.
+    /// Divides the writes into phases, each of which is sent concurrently. Values come before deletions, so that an item moving between
+    /// lists is always in at least one. Watched keys come first, one at a time, since a change to one can still abort the whole
+    /// transaction.
     fn turns(&self, wanted: BTreeMap<Key, Change>) -> Vec<Vec<(Key, Change)>> {
         let mut turns: Vec<Vec<(Key, Change)>> = Vec::new();
         let rank = |(key, change): &(Key, Change)| (change.takes_away(), !(self.is_watched)(key));
@@ -345,13 +344,13 @@ impl Work<'_, '_> {
         turns
     }
 
-    /// Returns the present time, but none before the reads: what had expired then has expired now.
+    /// Returns the current time, but no earlier than the reads, so that what had expired then is still expired.
     fn now_ms(&self) -> u64 {
         let now_ms = self.client.shard.service.cluster.time_ms();
         self.found.values().map(|got| got.now_ms).fold(now_ms, u64::max)
     }
 
-    /// Refuses all writes if the homes would refuse one for its size.
+    /// Rejects all writes if the homes would reject one as too large.
     fn check_sizes(&self, wanted: &BTreeMap<Key, Change>) -> Result<(), Refusal> {
         let max = match (&self.settings, wanted.keys().next()) {
             (Some(settings), _) => settings.value_bytes_max,
@@ -363,14 +362,14 @@ impl Work<'_, '_> {
         wanted.values().try_for_each(|change| change.check_size(max)).map_err(refused)
     }
 
-    /// Returns the refusal of commands that an earlier run may have written some keys for.
+    /// Builds the failure for commands of which an earlier attempt may have written some keys.
     fn refusal(&self, reason: Reason) -> Refusal {
         let is_untouched = self.written.is_empty() && self.failed.is_empty();
         let outcome = if is_untouched { Outcome::NotApplied } else { Outcome::MaybeApplied };
         Refusal::Failed(Box::new(Failure { outcome, ..Failure::not_applied(reason) }))
     }
 
-    /// Returns the answer of a command, or the failure of one of its keys.
+    /// Returns a command's reply, or the failure of one of its keys.
     fn outcome(&self, command: &KeyCommand, answer: Reply) -> Result<Reply, Box<Failure>> {
         let mut keys = command.keys();
         let failure = match command.looks() {
@@ -391,7 +390,7 @@ impl Work<'_, '_> {
     }
 }
 
-/// Returns how many bytes the values of a key have. Those of a collection are shared with the node's own copy.
+/// Returns the size of a key's values. Collections do not count, since they share memory with the node's own copy.
 fn bytes_of(got: &Got) -> usize {
     let value = |sibling: &Sibling| sibling.live_value(0).map_or(0, Bytes::len);
     got.record.siblings().iter().map(value).sum()
@@ -401,14 +400,14 @@ fn refused(reason: Reason) -> Refusal {
     Refusal::Failed(Box::new(Failure::not_applied(reason)))
 }
 
-/// Returns the failure of commands whose keys others kept changing.
+/// Returns the failure for commands whose keys other clients kept changing.
 fn busy(outcome: Outcome) -> Box<Failure> {
     Box::new(Failure { outcome, ..Failure::not_applied(Reason::Unexpected) })
 }
 
-/// How many keys of one command are read or written at the same time.
+/// How many keys of one command are read or written concurrently.
 pub(crate) const TOGETHER: usize = 64;
-/// How often commands begin again because other clients change the same keys.
+/// The maximum number of attempts while other clients change the same keys.
 const ATTEMPTS_MAX: usize = 128;
 const SCRIPT_LIMITS: script::Limits = script::Limits {
     time_ms: LEGACY_SCRIPT_MS,

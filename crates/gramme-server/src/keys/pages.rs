@@ -1,4 +1,4 @@
-//! Lists the keys of a bucket: one partition after the other, page by page.
+//! Lists the keys of a bucket, partition by partition and page by page.
 
 use super::turn::Turn;
 use crate::service::{Service, failure_of};
@@ -9,7 +9,7 @@ use gramme_core::{PartitionId, Record};
 use gramme_node::request::{ListPage, Listed, Request, Response};
 use gramme_wire::Failure;
 
-/// Which keys to list, and what of them.
+/// Which keys to list, and whether to include their values.
 #[derive(Clone, Copy)]
 pub(crate) struct Listing<'b> {
     pub(crate) bucket: &'b str,
@@ -17,7 +17,7 @@ pub(crate) struct Listing<'b> {
     pub(crate) prefix: &'b [u8],
     pub(crate) keys_max: usize,
     pub(crate) values: bool,
-    /// How many homes must answer; `None` leaves it to the bucket.
+    /// How many homes must reply. `None` uses the bucket's setting.
     pub(crate) r: Option<Level>,
     pub(crate) timeout_ms: u64,
 }
@@ -29,7 +29,7 @@ impl<'b> Listing<'b> {
         Listing { bucket, prefix: b"", keys_max, values: false, r: None, timeout_ms: REQUEST_MS }
     }
 
-    /// Reads the page of a partition that begins behind the key `after`.
+    /// Reads the page of a partition that starts after the key `after`.
     pub(crate) async fn page(
         &self,
         service: &Service,

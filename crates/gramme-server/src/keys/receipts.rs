@@ -8,9 +8,9 @@ use gramme_wire::transact::Receipt;
 pub(crate) struct Receipts {
     /// One for each partition and incarnation, in order.
     list: Vec<Receipt>,
-    /// The fewest copies of the writes about which no home can be asked.
+    /// The minimum copy counts of the writes that no home can be asked about.
     unnamed: Option<Receipt>,
-    /// How many homes have answered a connection that has written nothing. Redis counts its connected replicas then.
+    /// How many homes have replied for a connection that has written nothing. In that case Redis counts its connected replicas.
     homes: u8,
 }
 
@@ -24,7 +24,7 @@ impl Receipts {
             (unnamed.copies.min(receipt.copies), unnamed.durable.min(receipt.durable));
     }
 
-    /// Returns a receipt that every home confirms, if nothing was written. Forgets how many did so last time.
+    /// If nothing was written, returns a blank receipt that every home confirms. Resets the previous confirmation count.
     pub(crate) fn blank_if_unwritten(&mut self) -> Option<Receipt> {
         self.homes = 0;
         (self.list.is_empty() && self.unnamed.is_none()).then(|| self.blank())
@@ -40,7 +40,7 @@ impl Receipts {
         if self.list.is_empty() && self.unnamed.is_none() { vec![self.blank()] } else { self.list.clone() }
     }
 
-    /// Notes that so many homes have the writes of a receipt on disk.
+    /// Records that `homes` homes have a receipt's writes on disk.
     pub(super) fn confirmed(&mut self, receipt: Receipt, homes: u8) {
         match self.position(receipt) {
             Some(position) => {

@@ -1,9 +1,9 @@
-//! Lets other clients have their turn while a command goes through many keys.
+//! Makes a command that processes many keys yield to other clients.
 
 use gramme_core::limits::SCAN_TURN_US;
 use std::time::{Duration, Instant};
 
-/// The time since which a command has worked without a pause.
+/// When a command last yielded.
 pub(crate) struct Turn(Instant);
 
 impl Turn {
@@ -11,7 +11,7 @@ impl Turn {
         Turn(Instant::now())
     }
 
-    /// Makes a pause if the turn is over.
+    /// Yields if the time slice is used up.
     pub(crate) async fn step(&mut self) {
         if self.0.elapsed() >= Duration::from_micros(SCAN_TURN_US) {
             tokio::task::yield_now().await;

@@ -1,6 +1,6 @@
-//! Limits the memory for answers that clients do not read. A client with too many of them is disconnected. If all
-//! clients together have too many, the one with the most is. A large answer that is still being gathered has its room
-//! among them, and only a few are gathered at a time.
+//! Limits the memory for replies that clients have not read. A client that exceeds its own limit is disconnected. If the total exceeds the
+//! shared limit, the client with the most is disconnected. A large reply that is still being built reserves its share of that total, and
+//! only a few are built at a time.
 
 use super::TOGETHER;
 use crate::telemetry::memory::Budget;
@@ -18,19 +18,19 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 pub(crate) trait SlowReader: Send + Sync {
     fn id(&self) -> i64;
     fn is_leaving(&self) -> bool;
-    /// Disconnects the client, which has `bytes` unread while all clients together may have `all_max`.
+    /// Disconnects the client, which has `bytes` unread. `all_max` is the limit for all clients together.
     fn disconnect(&self, metrics: &ShardMetrics, bytes: usize, all_max: usize);
 }
 
 pub(crate) struct Unread {
-    /// The clients for which many bytes of answers wait, by id.
+    /// The clients with a large backlog of replies, by id.
     waiting: Mutex<BTreeMap<i64, (Arc<dyn SlowReader>, usize)>>,
     turns: Semaphore,
-    /// How many bytes a value of the last command with many had on average.
+    /// The average value size of the last multi-key command.
     each: AtomicUsize,
-    /// The most bytes that may wait for all clients together.
+    /// The limit on unread bytes for all clients together.
     bytes_max: usize,
-    /// The most bytes of one reply that is being gathered.
+    /// The maximum size of one reply that is being built.
     reply_bytes_max: usize,
 }
 
@@ -56,7 +56,7 @@ impl Unread {
         }
     }
 
-    /// Returns how many values a command should read at the same time, if it has read `count` of `bytes` bytes.
+    /// Returns how many values a command should read concurrently, given that its first `count` values had `bytes` bytes.
     pub(crate) fn together(&self, count: usize, bytes: usize) -> usize {
         if bytes > 0 && count > 0 {
             self.each.store(bytes / count, Relaxed);
@@ -64,7 +64,7 @@ impl Unread {
         (UNREAD_PAUSE_BYTES / self.each.load(Relaxed).max(1)).clamp(1, TOGETHER)
     }
 
-    /// Waits until a command may gather a large answer, and makes room for it. The turn lasts until the caller drops it.
+    /// Waits until a command may build a large reply, and frees memory for it. The caller holds the permit until it is done.
     pub(crate) async fn turn(&self, metrics: &ShardMetrics) -> Option<SemaphorePermit<'_>> {
         // Nobody closes the semaphore.
         let turn = self.turns.acquire().await.ok();
@@ -75,12 +75,12 @@ impl Unread {
         turn
     }
 
-    /// Returns how many bytes are kept free for answers that are being gathered.
+    /// Returns how many bytes are reserved for replies that are being built.
     fn reserved(&self) -> usize {
         (GATHERING_MAX - self.turns.available_permits()) * self.reply_bytes_max
     }
 
-    /// Notes how many bytes of answers wait for a client. Disconnects a client if that exceeds a limit.
+    /// Records how many bytes of replies are waiting for a client. Disconnects a client if a limit is exceeded.
     pub(crate) fn note(&self, metrics: &ShardMetrics, client: Arc<dyn SlowReader>, bytes: usize) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         if bytes <= ARRIVING_SMALL_BYTES || client.is_leaving() {
@@ -109,7 +109,7 @@ impl Unread {
     }
 }
 
-/// Returns the client that must go, if there is one: the one with the most bytes.
+/// If a limit is exceeded, returns the client to disconnect: the one with the most unread bytes.
 fn too_many(waiting: impl Iterator<Item = (i64, usize)> + Clone, all_max: usize) -> Option<i64> {
     let all: usize = waiting.clone().map(|(_, bytes)| bytes).sum();
     let (id, most) = waiting.max_by_key(|(_, bytes)| *bytes)?;

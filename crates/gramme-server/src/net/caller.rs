@@ -1,5 +1,4 @@
-//! The address of the HTTP client whose request is being served, for the logs. A connection and all of its requests run
-//! in one task, and the task knows the address.
+//! The address of the current HTTP client, for the logs. It is task-local, since a connection and all its requests run in one task.
 
 use crate::text::plain_address;
 use std::fmt;

@@ -1,6 +1,5 @@
-//! Limits the number of clients: each door has a maximum, and clients may take only the open files that the node does
-//! not need for itself. If all places are taken, the next client gets an error in the protocol of its door, and is
-//! disconnected.
+//! Limits the number of clients. Each door has a maximum, and clients may use only the file descriptors that the node does not need itself.
+//! A client over the limit gets an error in its door's protocol, and is disconnected.
 
 use crate::config::tls::{Begun, ClientStream, Tls};
 use crate::net::Door;
@@ -14,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-/// The places for clients of this process.
+/// The connection limits and counts of this process.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimit {
     /// How many files this process may open.
@@ -23,7 +22,7 @@ pub(crate) struct ConnectionLimit {
     clients: [AtomicUsize; 2],
     /// How many files the clients of both doors may take together.
     left: AtomicUsize,
-    /// How many clients the node must still disconnect, because it needs their files.
+    /// How many clients must still be disconnected, because the node needs their file descriptors.
     crowd: AtomicUsize,
     /// How many clients were refused since the log last reported it, and since the start.
     refused: AtomicUsize,
@@ -33,7 +32,7 @@ pub(crate) struct ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// Makes the places of a process that may open `files_max` files.
+    /// Creates the limits for a process that may open `files_max` files.
     pub(crate) fn new(files_max: usize) -> Arc<ConnectionLimit> {
         let places = ConnectionLimit {
             files_max,
@@ -73,12 +72,12 @@ impl ConnectionLimit {
         self.refused_ever.load(Relaxed)
     }
 
-    /// Returns how many clients a door takes at most.
+    /// Returns the maximum number of clients per door.
     pub(crate) fn clients_max(&self) -> usize {
         door_max(self.left.load(Relaxed))
     }
 
-    /// Returns a place for another client, or `None` if there is none. The client may use TLS if `tls` is given.
+    /// Returns a permit for another client, or `None` at the limit. The client may use TLS if `tls` is given.
     pub(crate) fn admit(self: &Arc<Self>, door: Door, tls: Option<&Arc<Tls>>) -> Option<ConnectionPermit> {
         let both = self.clients(Door::Http) + self.clients(Door::Resp);
         if both >= self.left.load(Relaxed) || self.clients(door) >= self.clients_max() {
@@ -88,7 +87,7 @@ impl ConnectionLimit {
         Some(ConnectionPermit { places: self.clone(), door, tls: tls.cloned() })
     }
 
-    /// Refuses a client because all places are taken.
+    /// Refuses a client because the limit is reached.
     pub(crate) fn refuse(
         self: &Arc<Self>,
         door: Door,
@@ -101,8 +100,8 @@ impl ConnectionLimit {
         self.dismiss(door, tls, socket, move |_| reply);
     }
 
-    /// Disconnects a client with what `words` returns for the beginning of its request. Only a few clients at a time get
-    /// that on an open connection, since each takes a file.
+    /// Sends a client the reply that `make_reply` builds from the start of its request, and disconnects it. Only a few clients at a time
+    /// get a graceful close, since each holds a file descriptor.
     pub(crate) fn dismiss(
         self: &Arc<Self>,
         door: Door,
@@ -134,7 +133,7 @@ impl ConnectionLimit {
         });
     }
 
-    /// Logs how many clients were refused: at once, and then once a minute.
+    /// Logs how many clients were refused: immediately, and then once a minute.
     pub(crate) fn report(&self, last: &mut Option<Instant>) {
         if self.refused.load(Relaxed) == 0 || last.is_some_and(|last| last.elapsed() < REPORT_EVERY) {
             return;
@@ -153,21 +152,21 @@ impl ConnectionLimit {
     }
 }
 
-/// Returns how many clients one door may have, if `left` files are left for clients. An eighth stays for the other
-/// door: idle Redis clients must not keep out those who ask over HTTP how the node is.
+/// Returns the client limit of one door, given `available` file descriptors for clients. An eighth is reserved for the other door, so that
+/// idle Redis clients cannot lock out HTTP health checks.
 fn door_max(left: usize) -> usize {
     (left - left / 8).min(CLIENTS_MAX)
 }
 
-/// Sends an error to a client, and then reads what the client has sent. If a connection is closed before that, the
-/// system resets it, and the client may never see the error.
+/// Sends an error to a client, then drains its input. Closing a socket with unread input causes a reset, and the client might never see the
+/// error.
 async fn tell(
     door: Door,
     mut socket: ClientStream,
     words: impl FnOnce(&[u8]) -> Vec<u8>,
 ) -> std::io::Result<()> {
     let mut request = [0; 1024];
-    // Waits for the request: an HTTP client would take an earlier answer for a protocol error.
+    // Wait for the request: an HTTP client would treat an earlier response as a protocol error.
     let read = if door == Door::Http { socket.read(&mut request).await? } else { 0 };
     if door == Door::Http && read == 0 {
         return Ok(());
@@ -178,15 +177,15 @@ async fn tell(
     Ok(())
 }
 
-/// Reads what the client still sends, for a limited time.
+/// Discards what the client still sends, for a limited time.
 pub(crate) async fn hear_out(socket: &mut ClientStream) {
     let mut unread = [0; 1024];
     let read = async { while socket.read(&mut unread).await.is_ok_and(|read| read > 0) {} };
-    // Ignores that the time may be over: then the client has had it to read the answer.
+    // A timeout is fine: by then the client has had time to read the reply.
     let _ = tokio::time::timeout(FAREWELL, read).await;
 }
 
-/// The place of one client. Dropping this value frees the place.
+/// One client's connection slot, which is freed on drop.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     places: Arc<ConnectionLimit>,
@@ -201,8 +200,8 @@ impl ConnectionPermit {
         self.door
     }
 
-    /// Begins to serve the client's connection: secures it if the client wants TLS. Returns `None` if the connection
-    /// has ended, or must end.
+    /// Starts serving the connection, with a TLS handshake if the client wants one. Returns `None` if the connection has closed, or must be
+    /// closed.
     pub(crate) async fn begin(&self, socket: TcpStream, phase: &watch::Receiver<Phase>) -> Option<Begun> {
         let Some(tls) = &self.tls else { return Some(Begun::Stream(socket.into())) };
         let mut phase = phase.clone();
@@ -214,13 +213,13 @@ impl ConnectionPermit {
         begun.inspect_err(|e| tracing::debug!("a client's connection could not be secured: {e}")).ok()
     }
 
-    /// Disconnects a client, and tells it why.
+    /// Sends a client an error, and disconnects it.
     pub(crate) async fn dismiss(&self, socket: TcpStream, words: &[u8]) {
         // Ignores an error: if the client does not get the text, it still sees that the connection closes.
         let _ = tokio::time::timeout(FAREWELL, tell(self.door, socket.into(), |_| words.to_vec())).await;
     }
 
-    /// Resolves when this client must be disconnected because the node needs its file.
+    /// Resolves when this client must be disconnected because the node needs its file descriptor.
     pub(crate) async fn must_go(&self) {
         loop {
             tokio::time::sleep(ROOM_EVERY).await;
@@ -230,8 +229,7 @@ impl ConnectionPermit {
         }
     }
 
-    /// Returns `true` if the node must still disconnect a client. The caller then disconnects this one, and the number
-    /// of clients to disconnect goes down by one.
+    /// Returns `true` if the node must still disconnect a client, and decrements that count. The caller must then disconnect this one.
     fn is_in_the_way(&self) -> bool {
         self.places.crowd.fetch_update(Relaxed, Relaxed, |crowd| crowd.checked_sub(1)).is_ok()
     }

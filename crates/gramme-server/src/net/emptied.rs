@@ -1,6 +1,6 @@
-//! Notes when a client's connection was last found empty: there was nothing to read, and no request had arrived in part.
-//! Whatever comes later is new, so a node that stood still before that need not refuse it. A connection and all of its
-//! requests run in one task, and the task keeps the time.
+//! Records when a client's connection was last found empty, with nothing to read and no partial request. Anything that arrives later is
+//! fresh, so a node that stalled before that time need not refuse it. The time is task-local, since a connection and all its requests run
+//! in one task.
 
 use crate::os::clock::mono;
 use gramme_node::Mono;
@@ -23,7 +23,7 @@ pub(crate) fn serve<F: Future>(start: Duration, connection: F) -> impl Future<Ou
     EMPTIED.scope(Emptied { start, at: Cell::new(None) }, connection)
 }
 
-/// Notes that the connection of this task is empty now.
+/// Records that this task's connection is empty now.
 pub(crate) fn note() {
     // Ignores an error: tests read connections outside of such a task.
     let _ = EMPTIED.try_with(|emptied| emptied.at.set(Some(mono(emptied.start))));

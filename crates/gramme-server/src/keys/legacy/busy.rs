@@ -1,6 +1,6 @@
-//! Busy keys. If commands rely on what a key holds, only one of several at the same time can write it; the others begin again.
-//! After that they wait for each other, and so do all that come to this node for the key meanwhile. Commands that rely on single
-//! elements of a collection wait only for those that rely on the same.
+//! Queues for contended keys. When concurrent commands depend on a key's contents, only one can write it, and the others must retry. From
+//! then on they queue, as do all commands that reach this node for the key in the meantime. Commands that depend on single elements of a
+//! collection wait only for those that depend on the same element.
 
 use bytes::Bytes;
 use gramme_core::Key;
@@ -8,29 +8,29 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
 
-/// The keys, and parts of them, for which commands wait at this node.
+/// The keys, and parts of keys, for which commands are queued at this node.
 #[derive(Default)]
 pub(crate) struct BusyKeys(Mutex<Queues>);
 
 type Queues = BTreeMap<(Key, Part), Arc<Queue<()>>>;
 
-/// What of a key commands compete for.
+/// The part of a key that commands compete for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Part {
     Whole,
-    /// The element that has this index, whichever that is.
+    /// Whichever element is at this index.
     Index(i64),
     Element(Bytes),
 }
 
-/// The right to use keys alone, among the clients of this node.
+/// Exclusive access to keys, among the clients of this node.
 pub(super) struct Alone<'b> {
     busy: &'b BusyKeys,
     held: Vec<((Key, Part), OwnedMutexGuard<()>)>,
 }
 
 impl BusyKeys {
-    /// Waits for those who came before, if one of the keys is busy as a whole.
+    /// Waits in the queue of each of these keys that is contended as a whole.
     pub(super) async fn wait(&self, keys: impl Iterator<Item = Key>) -> Alone<'_> {
         let queues = {
             let busy = self.lock();
@@ -48,7 +48,7 @@ impl BusyKeys {
         self.lock().contains_key(part)
     }
 
-    /// Makes these parts busy, and waits for those who came before.
+    /// Marks these parts as contended, and waits in their queues.
     pub(super) async fn queue(&self, parts: impl Iterator<Item = (Key, Part)>) -> Alone<'_> {
         let queues = {
             let mut busy = self.lock();
@@ -57,7 +57,7 @@ impl BusyKeys {
         self.alone(queues).await
     }
 
-    /// Everybody waits for keys in the same order, so that no two wait for each other.
+    /// Locks the queues in key order, to avoid deadlocks.
     async fn alone(&self, queues: Queues) -> Alone<'_> {
         let mut alone = Alone { busy: self, held: Vec::new() };
         for (part, queue) in queues {
@@ -76,7 +76,7 @@ impl Drop for Alone<'_> {
         let mut busy = self.busy.lock();
         for (part, held) in self.held.drain(..) {
             drop(held);
-            // A client that waits has the queue too.
+            // A waiting client also holds a reference to the queue.
             if busy.get(&part).is_some_and(|queue| Arc::strong_count(queue) == 1) {
                 busy.remove(&part);
             }

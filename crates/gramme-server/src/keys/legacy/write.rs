@@ -1,4 +1,4 @@
-//! Writes one key that commands have changed: makes a put of the change, and finds out what has become of it.
+//! Writes one changed key: converts the change into a put, and determines its outcome.
 
 use super::Work;
 use crate::keys::{current, unchanged};
@@ -21,8 +21,8 @@ impl Work<'_, '_> {
         done
     }
 
-    /// Writes a key. If the answer is that the key has changed, it may be this write that has changed it: at a home whose answer
-    /// came too late. The homes know it again.
+    /// Writes a key. If the reply says that the key has changed, this very write may have changed it, at a home that replied too late. So
+    /// it is retried, and homes deduplicate the retry by request id.
     async fn write_surely(&self, key: &Key, change: &Change) -> Result<Done, Box<Failure>> {
         let put = self.put(key, change);
         let again = put.expect.is_some().then(|| Put { retry: true, ..put.clone() });
@@ -30,7 +30,8 @@ impl Work<'_, '_> {
         let mut done = self.client.write_as(put, timeout_ms).await;
         let Some(again) = again else { return done };
         for _ in 0..LOOKS_MAX {
-            // An earlier write of a very large collection may have frozen a node. A write with a condition cannot come too late.
+            // An earlier write of a very large collection may have frozen a node. A conditional write is safe to retry, however late it
+            // arrives.
             if self.written.is_empty()
                 || !done
                     .as_ref()
@@ -49,14 +50,14 @@ impl Work<'_, '_> {
             Err(_) if self.is_unknown(key, &again).await => {
                 Err(Box::new(Failure::not_applied(Reason::Unexpected)))
             }
-            // The client has set no condition, so it hears of the silence.
+            // The client set no condition, so report the missing reply instead.
             Err(_) => done.map_err(|failure| Box::new(Failure { reason: Reason::Unavailable, ..*failure })),
             applied => applied,
         }
     }
 
-    /// Returns whether the homes of a key have surely not carried out a write: they still remember what was there before, and so all
-    /// later writes, but not this one.
+    /// Returns whether the homes have certainly not applied a write: they still remember the previous write, and therefore all later ones,
+    /// but not this one.
     async fn is_unknown(&self, key: &Key, put: &Put) -> bool {
         let Ok(now) = self.client.read(key).await else { return false };
         let knows = |write: RequestId| {
@@ -77,7 +78,7 @@ impl Work<'_, '_> {
             None => Expiry::Never,
             Some(at) => Expiry::At(at),
         };
-        // Another run of the commands may have written the number already. Then this write replaces it.
+        // An earlier attempt may already have written the counter. This write then replaces it.
         let sum = sum.filter(|_| !self.written.contains_key(key));
         let found = self.found.get(key);
         let (context, expect) = match (self.written.get(key), over) {
@@ -93,7 +94,7 @@ impl Work<'_, '_> {
                 (None, Some(found.map_or(Expect::Absent, unchanged)))
             }
         };
-        // Another run of the commands may have changed other elements. What others have added since then stays.
+        // An earlier attempt may have changed other elements. Elements that others have added since are kept.
         let again = self.written.get(key).and_then(|(written, _)| {
             let edits = collection::difference(&written.sibling, sibling)?;
             Some((edits, written.sibling.expires_ms() != sibling.expires_ms()))
@@ -110,7 +111,7 @@ impl Work<'_, '_> {
             let put = self.client.put_until(key, Content::Value(Bytes::new()), expiry);
             return Put { context, expect, op: Op::Edit { edits, sets_ttl: expires }, ..put };
         }
-        // A collection of which only the time to live changes sends no elements.
+        // A collection whose TTL is the only change sends no elements.
         let value = if let Content::Value(value) = &sibling.content { value.clone() } else { Bytes::new() };
         let op = match (&sibling.content, sum, over) {
             (Content::Tombstone, ..) => match (found.and_then(collection_kind), over) {
@@ -128,7 +129,7 @@ impl Work<'_, '_> {
         };
         let put = match (&sibling.content, over) {
             (Content::Tombstone, _) => self.client.put(key, Content::Tombstone),
-            // The time to live counts from the stamp, which stays.
+            // The TTL counts from the stamp, which does not change.
             (_, Over::Same(_)) => {
                 Put { ttl_ms: Some(sibling.ttl_ms), ..self.client.put(key, Content::Value(value)) }
             }
@@ -145,7 +146,7 @@ impl Work<'_, '_> {
     }
 }
 
-/// Returns how many milliseconds a write may take. Each of two coordinators has time for the elements that it stores and removes.
+/// Returns a write's timeout in milliseconds. It allows each of two coordinators time to store and remove the elements.
 fn time_for(put: &Put, found: Option<&Got>) -> u64 {
     let replaces = put.op.edits().is_none_or(|edits| edits.clears);
     let replaced = found.filter(|_| replaces).into_iter().flat_map(|got| got.record.large_collections());
@@ -153,8 +154,8 @@ fn time_for(put: &Put, found: Option<&Got>) -> u64 {
     (REQUEST_MS + 2 * (put.work_ms() + removal_ms)).min(REQUEST_MS_MAX)
 }
 
-/// Returns the kind of collection that a key holds, for its delete. Then its first home coordinates the delete, as it does
-/// all other changes, and has all elements that the commands have seen.
+/// Returns the kind of collection that a key holds, for its delete. With a kind, the first home coordinates the delete, as it does all
+/// other changes, so it has every element that the commands have seen.
 fn collection_kind(got: &Got) -> Option<Kind> {
     current(got).kind().filter(|_| got.mode == Mode::Lww)
 }
