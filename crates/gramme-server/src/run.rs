@@ -1,4 +1,4 @@
-//! Runs a server from its settings to its end. It opens and closes its parts in this order:
+//! Starts and stops a server. It opens and closes its parts in this order:
 //!
 //! ```text
 //! settings -> cluster file -> ports -> data directory -> identity -> shards -> doors open
@@ -6,8 +6,8 @@
 //! SIGTERM  -> /readyz says so, and the server still serves for server.drain_seconds
 //!          -> doors close -> new calls refused, calls in flight answered, all durable -> store closed, marked clean
 //! ```
-//! Everything that can prevent the start is checked before anything is changed: the server notices a port in use before
-//! it touches the data directory, and another member's directory before a shard opens it.
+//! Everything that can prevent a start is checked before anything is changed: a port in use is detected before the data directory is
+//! touched, and another member's directory before a shard opens it.
 
 mod error;
 mod opening;
@@ -49,7 +49,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// A running server. If it is dropped without [`Server::stop`], it ends without draining.
+/// A running server. If it is dropped without [`Server::stop`], it shuts down without draining.
 pub struct Server {
     addresses: Addresses,
     phase: watch::Sender<Phase>,
@@ -60,8 +60,8 @@ pub struct Server {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Runs a server until SIGTERM or SIGINT, then drains it, after it has served for `server.drain_seconds` more. A second
-/// signal ends that time. Calls `ready` once the server's doors are open. For `heap`, see [`Server::start_on`].
+/// Runs a server until SIGTERM or SIGINT, keeps serving for `server.drain_seconds`, and then drains it. A second signal cuts that period
+/// short. Calls `ready` once the doors are open. For `heap`, see [`Server::start_on`].
 pub fn run(
     settings: Settings,
     heap: Option<Arc<dyn Heap>>,
@@ -69,7 +69,7 @@ pub fn run(
 ) -> Result<(), RunError> {
     files::raise().map_err(RunError::Start)?;
     let runtime = runtime()?;
-    // The process catches signals before the doors open, so that a signal after that never ends it without draining.
+    // Install the signal handlers before the doors open, so that no later signal can stop the process without draining.
     let signals = runtime.block_on(async { Signals::catch() });
     let mut signals = signals.map_err(|e| RunError::Start(e.to_string()))?;
     settings.check().map_err(RunError::Settings)?;
@@ -105,25 +105,25 @@ pub fn run(
     }
 }
 
-/// Makes sure that the process ends: a disk that fails may also hang, and then the store never closes.
+/// Makes sure that the process exits: a failing disk may also hang, and then the store never closes.
 fn end_anyhow(error: RunError) {
     let last_resort = move || {
         std::thread::sleep(ABORT_TIME);
         eprintln!("gramme: {error}");
         std::process::exit(STORE_FAILED_EXIT);
     };
-    // If the thread cannot be started, the process still ends, unless the disk hangs.
+    // If the thread cannot be started, the process still exits, unless the disk hangs.
     let _ = std::thread::Builder::new().name("gramme-end".to_owned()).spawn(last_resort);
 }
 
 impl Server {
-    /// Starts a server on sockets that listen already. The doors of the server are open when this returns.
+    /// Starts a server on sockets that are already listening. The doors are open when this returns.
     pub fn start(settings: Settings, sockets: Sockets) -> Result<Server, RunError> {
         Server::start_on(None, settings, sockets)
     }
 
-    /// Like [`Server::start`], for a program whose allocator tells how much memory is in use. Without `heap`, the resident
-    /// memory of the process counts against the memory limit.
+    /// Like [`Server::start`], for a program whose allocator reports the memory in use. Without `heap`, the process's resident memory
+    /// counts against the memory limit.
     pub fn start_on(
         heap: Option<Arc<dyn Heap>>,
         settings: Settings,
@@ -139,7 +139,7 @@ impl Server {
         let member = file.layout.member(settings.node_id).cloned();
         let door = sockets.addresses().peer;
         let place = place(&settings, member.as_ref(), door)?;
-        // A socket can be bound to no address but those of this machine.
+        // A socket can be bound only to one of this machine's addresses.
         let is_here = |ip: std::net::IpAddr| std::net::UdpSocket::bind((ip, 0)).is_ok();
         if let Some(remark) = remark(&settings, member.as_ref(), &place.address, door, is_here) {
             tracing::warn!("{remark}");
@@ -156,8 +156,7 @@ impl Server {
         let store = Store::open(&settings, files_max, memory.budget.cache_bytes).map_err(RunError::Store)?;
         let members: Vec<NodeId> = file.layout.members().iter().map(|member| member.id).collect();
         let identity = runtime()?.block_on(async {
-            // A node that neither the cluster file nor its settings allow to start may have joined the cluster earlier.
-            // Then its store has an identity.
+            // A node that is not in the cluster file and has no seeds may still have joined earlier. If so, its store has an identity.
             if !may_start && !Identity::exists(&store).await? {
                 return Ok(None);
             }
@@ -259,8 +258,8 @@ impl Server {
         self.addresses
     }
 
-    /// Says at `/readyz` that this node is about to stop, and serves everybody for this time, so that load balancers
-    /// can send clients elsewhere. Towards the end each HTTP answer is the last one of its connection.
+    /// Reports at `/readyz` that this node is about to stop, and keeps serving for `notice`, so that load balancers can redirect clients.
+    /// Towards the end, HTTP keep-alive is disabled.
     pub async fn give_notice(&self, notice: Duration) {
         if notice.is_zero() {
             return;
@@ -275,8 +274,8 @@ impl Server {
         tokio::time::sleep(notice.min(LAST_ANSWERS_TIME)).await;
     }
 
-    /// Drains the server and ends it: it takes no new clients, finishes the calls in flight, makes everything durable
-    /// and closes the store. Blocks until that is done.
+    /// Drains and stops the server: accepts no new clients, finishes the calls in flight, makes everything durable and closes the store.
+    /// Blocks until that is done.
     pub fn stop(mut self) {
         tracing::info!("the node shuts down: what is in flight is finished first");
         if !self.drain(DRAIN_TIME) {
@@ -288,12 +287,12 @@ impl Server {
         tracing::info!("the node has stopped");
     }
 
-    /// Takes no new clients and calls, and waits for the calls in flight. Returns whether all of them ended in time.
+    /// Stops accepting clients and calls, and waits for the calls in flight. Returns whether all of them finished in time.
     fn drain(&self, patience: Duration) -> bool {
         self.phase.send_replace(Phase::Draining);
         // Requests that the doors have already read must reach the shards before these refuse new calls.
         let gone = async { tokio::time::timeout(patience.min(FAREWELL_TIME), self.no_clients()).await };
-        // Ignores who is still there after that: the calls of these clients are refused.
+        // Clients that are still connected after the timeout have their calls refused.
         let _ = runtime().map(|runtime| runtime.block_on(gone));
         let drained: Vec<oneshot::Receiver<()>> = (0..self.shards.count())
             .map(|shard| {
@@ -306,14 +305,14 @@ impl Server {
         runtime().is_ok_and(|runtime| runtime.block_on(all).is_ok())
     }
 
-    /// Waits until each client has its last answer.
+    /// Waits until all clients have disconnected.
     async fn no_clients(&self) {
         while self.places.clients(Door::Http) + self.places.clients(Door::Resp) > 0 {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 
-    /// Ends the server at once. Calls in flight are answered as far as that is possible without the store.
+    /// Stops the server immediately. Calls in flight get replies as far as that is possible without the store.
     fn abort(mut self) {
         self.drain(ABORT_DRAIN_TIME);
         self.end();
@@ -383,12 +382,12 @@ fn runtime() -> Result<tokio::runtime::Runtime, RunError> {
 pub const STORE_FAILED_EXIT: i32 = 5;
 /// How long calls in flight may take when the store has failed.
 const ABORT_DRAIN_TIME: Duration = Duration::from_millis(300);
-/// How long a process whose store has failed may take to end.
+/// How long the process may take to exit after its store has failed.
 const ABORT_TIME: Duration = Duration::from_millis(900);
-/// For how long before the doors close each HTTP answer is the last one of its connection. Clients that stay connect
-/// again for each request, so a longer time could use up their ports.
+/// How long before the doors close HTTP keep-alive is disabled. Clients that stay then reconnect for each request, so a longer period could
+/// exhaust their ports.
 const LAST_ANSWERS_TIME: Duration = Duration::from_secs(1);
-/// How long clients may take to get their last answers before the shards refuse new calls.
+/// How long clients may take to get their last replies before the shards refuse new calls.
 const FAREWELL_TIME: Duration = Duration::from_secs(1);
 /// How long calls in flight may take when the node shuts down.
 const DRAIN_TIME: Duration = Duration::from_secs(10);

@@ -1,5 +1,5 @@
-//! Runs the handshake over a socket. The two nodes exchange frames of [`gramme_wire::hello`], and make durable what
-//! they learn before they send the next frame.
+//! Runs the peer handshake over a socket. The two nodes exchange [`gramme_wire::hello`] frames, and each makes what it learns durable
+//! before it sends the next frame.
 
 use super::dial::Whom;
 use super::{Absence, Peers, Seat};
@@ -14,23 +14,23 @@ use std::fmt;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The result of a handshake. Messages may follow.
+/// The result of a successful handshake.
 pub(super) struct Acquaintance {
     pub(super) peer: Hello,
-    /// The bytes that the peer has sent behind the handshake.
+    /// The bytes that the peer has sent after the handshake.
     pub(super) read: BytesMut,
     pub(super) seat: Seat,
 }
 
-/// The reasons why a connection to a peer failed, or ended.
+/// Why a connection to a peer failed or ended.
 #[derive(Debug)]
 pub(super) enum MeetError {
     Io(io::Error),
     Broken(Broken),
     Disk(EngineError),
-    /// The peer did not answer in time.
+    /// The peer did not reply in time.
     Late,
-    /// The name in the peer's address could not be looked up.
+    /// The host name in the peer's address could not be resolved.
     Nameless(io::Error),
     /// The other side does not use TLS, and this node does.
     Plain,
@@ -81,8 +81,7 @@ impl From<EngineError> for MeetError {
 }
 
 impl MeetError {
-    /// Returns whether this error is usual when a node stops or starts. Such an error only means that the peer has
-    /// disconnected.
+    /// Returns whether this error is expected when a node stops or starts. It only means that the peer has disconnected.
     pub(super) fn is_ordinary(&self) -> bool {
         use io::ErrorKind::*;
         match self {
@@ -107,7 +106,7 @@ impl MeetError {
         }
     }
 
-    /// Returns why the peer seems not to be started, if this error shows that.
+    /// Returns why the peer appears not to be running, if this error suggests that.
     pub(super) fn absence(&self) -> Option<Absence> {
         match self {
             MeetError::Nameless(_) => Some(Absence::Nameless),
@@ -116,7 +115,7 @@ impl MeetError {
         }
     }
 
-    /// Returns whether this node has called itself.
+    /// Returns whether this node has dialled itself.
     pub(super) fn is_yourself(&self) -> bool {
         use Broken::{Refused, RefusedByPeer};
         matches!(self, MeetError::Broken(Refused(Refusal::Yourself) | RefusedByPeer(Refusal::Yourself)))
@@ -133,7 +132,7 @@ impl MeetError {
     }
 }
 
-/// Runs the handshake on the side that has called.
+/// Runs the handshake on the dialling side.
 pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     peers: &Peers,
     socket: &mut S,
@@ -159,7 +158,7 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     talk.end(met).await
 }
 
-/// Runs the handshake on the side that was called.
+/// Runs the handshake on the accepting side.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     peers: &Peers,
     socket: &mut S,
@@ -207,7 +206,7 @@ async fn sit(peers: &Peers, met: &Met) -> Result<Seat, MeetError> {
     }
 }
 
-/// Takes note of the store id that the peer remembers of this node.
+/// Records the store id that the peer remembers for this node.
 async fn told(peers: &Peers, met: &Met, remembered: Option<StoreId>) -> Result<(), MeetError> {
     let changed = peers.cluster.identity.lock().await.told(met.peer.node, remembered).await?;
     if let Some(state) = changed {
@@ -249,7 +248,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Talk<'s, S> {
         Ok(self.socket.flush().await?)
     }
 
-    /// Ends the handshake. If this node refuses the peer, it tells the peer why.
+    /// Finishes the handshake. If this node refuses the peer, it sends the reason.
     async fn end(mut self, met: Result<(Met, Seat), MeetError>) -> Result<Acquaintance, MeetError> {
         match met {
             Ok((met, seat)) => Ok(Acquaintance { peer: met.peer, read: self.read, seat }),

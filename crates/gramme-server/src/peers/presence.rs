@@ -1,24 +1,23 @@
-//! Records what a node must know of itself and its peers to say whether clients should come: `/readyz` goes by it.
+//! The state of this node and its peers from which `/readyz` decides whether the node is ready.
 
 use gramme_core::NodeId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
-/// What a call to a peer that did not answer has shown.
+/// What a failed attempt to dial a peer revealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Absence {
     /// No process listens at its address.
     Unstarted,
-    /// Its name could not be looked up. Kubernetes gives a pod its name when it starts it; but the fault may also be this
-    /// node's.
+    /// Its host name could not be resolved. In Kubernetes a pod gets its name only when it starts, but the fault may also be this node's.
     Nameless,
 }
 
-/// One per process. It begins anew with each start.
+/// One per process. Nothing in it survives a restart.
 #[derive(Debug, Default)]
 pub(crate) struct Presence {
-    /// The peers that seem not to be started, by the last call.
+    /// The peers that appeared not to be running when last dialled.
     absent: Mutex<BTreeMap<NodeId, Absence>>,
     has_had_quorum: AtomicBool,
     is_leaving: AtomicBool,
@@ -26,7 +25,7 @@ pub(crate) struct Presence {
 }
 
 impl Presence {
-    /// Records how a call to a peer ended; `None` if a process listens there, or may.
+    /// Records the result of dialling a peer. `None` means that a process is, or may be, listening there.
     pub(super) fn called(&self, peer: NodeId, absence: Option<Absence>) {
         let mut absent = self.absent.lock().unwrap_or_else(PoisonError::into_inner);
         match absence {
@@ -35,7 +34,7 @@ impl Presence {
         }
     }
 
-    /// Returns why this peer seems not to be started, if it seems so.
+    /// Returns why this peer appears not to be running, if so.
     pub(crate) fn absence(&self, peer: NodeId) -> Option<Absence> {
         self.absent.lock().unwrap_or_else(PoisonError::into_inner).get(&peer).copied()
     }
@@ -50,7 +49,7 @@ impl Presence {
         self.has_had_quorum.load(Relaxed)
     }
 
-    /// Records that this node was asked to stop. It still serves.
+    /// Records that this node was asked to stop. It keeps serving.
     pub(crate) fn leave(&self) {
         self.is_leaving.store(true, Relaxed);
     }
@@ -60,12 +59,12 @@ impl Presence {
         self.is_leaving.load(Relaxed)
     }
 
-    /// Makes each further HTTP answer the last one of its connection.
+    /// Makes every further HTTP response close its connection.
     pub(crate) fn give_last_answers(&self) {
         self.gives_last_answers.store(true, Relaxed);
     }
 
-    /// Returns whether each HTTP answer is the last one of its connection.
+    /// Returns whether every HTTP response should close its connection.
     pub(crate) fn gives_last_answers(&self) -> bool {
         self.gives_last_answers.load(Relaxed)
     }

@@ -1,7 +1,7 @@
-//! What a shard tells other nodes for Redis clients. It passes on what clients publish, asks who has subscribed, shares scripts, and tells what is on
-//! its way to a client ([`super::deliveries`]). Each shard has a relay, which uses the shard's connections.
+//! Node-to-node traffic on behalf of Redis clients: relays published messages, queries subscribers, shares scripts, and reports blocking
+//! pops in flight ([`super::deliveries`]). Each shard has a relay, which uses the shard's connections.
 //!
-//! Nobody repeats a message: if a connection breaks or its queue is full, the subscribers behind it miss it.
+//! Messages are never resent: if a connection breaks or its queue is full, that node's subscribers miss the message.
 
 use super::connection::Connection;
 use super::deliveries::{Deliveries, Delivery};
@@ -24,15 +24,15 @@ use tokio::time::timeout;
 pub(crate) struct Relay {
     cluster: Arc<ClusterState>,
     links: Rc<Links>,
-    /// The number of the last question.
+    /// The number of the last query.
     last: Cell<u64>,
     open: RefCell<BTreeMap<u64, Question>>,
-    /// Nodes that did not answer in time. Questions do not wait for them until they answer again.
+    /// Nodes that did not reply in time. Queries do not wait for them until they reply again.
     silent: RefCell<BTreeSet<NodeId>>,
     deliveries: Rc<Deliveries>,
 }
 
-/// A question to other nodes whose answers are still coming.
+/// A query to other nodes that is still collecting replies.
 struct Question {
     missing: BTreeSet<NodeId>,
     answers: Vec<PubSub>,
@@ -40,7 +40,7 @@ struct Question {
 }
 
 impl Relay {
-    /// `overdue` gets elements that another node has taken, and that its client did not get in time.
+    /// `overdue` receives the elements that other nodes popped but did not deliver in time.
     pub(crate) fn new(
         cluster: Arc<ClusterState>,
         links: Rc<Links>,
@@ -51,12 +51,12 @@ impl Relay {
         Rc::new(Relay { cluster, links, last, open, silent, deliveries })
     }
 
-    /// Has another node look after elements that this one is about to take for a client. Returns `None` if no other node can.
+    /// Sends another node a copy of the elements that this one is about to pop for a client. Returns `None` if no other node is available.
     pub(crate) fn deliver(&self, taken: Taken) -> Option<Delivery> {
         self.deliveries.begin(taken)
     }
 
-    /// Sends a message to all nodes. Returns how many clients got it, as far as nodes say so in time.
+    /// Sends a message to all nodes. Returns how many clients received it, counting the nodes that reply in time.
     pub(crate) async fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
         let own = self.cluster.channels.publish(subject, channel, message);
         let (channel, message) = (channel.clone(), message.clone());
@@ -65,11 +65,11 @@ impl Relay {
         answers.into_iter().map(clients).fold(own, u64::saturating_add)
     }
 
-    /// Sends a script's message or a keyspace notification to all nodes, without waiting for their answers.
+    /// Sends a script's message or a keyspace notification to all nodes, without waiting for replies.
     pub(crate) fn publish_for_script(&self, subject: Subject, channel: &Bytes, message: &Bytes) {
         let (channel, message) = (channel.clone(), message.clone());
         self.cluster.channels.publish_relayed(subject, &channel, &message);
-        // No question has the number 0.
+        // Number 0 means that no reply is expected.
         self.links.tell_all(&PubSub::Publish { number: 0, subject, channel, message });
     }
 
@@ -86,7 +86,7 @@ impl Relay {
         joined(own, self.ask(|number| PubSub::List { number, subject, pattern }).await)
     }
 
-    /// Has all nodes remember a script.
+    /// Loads a script on all nodes.
     pub(crate) async fn load_script(&self, text: &Text) {
         self.cluster.scripts.load(text);
         self.ask(|number| PubSub::LoadScript { number, source: text.source.clone() }).await;
@@ -97,8 +97,8 @@ impl Relay {
         self.ask(|number| PubSub::FlushScripts { number }).await;
     }
 
-    /// Gets these scripts from the nodes that know them. It waits longer than for other answers, since a client may not be able to
-    /// send a script again.
+    /// Fetches these scripts from the nodes that have them. The timeout is longer than for other queries, since a client may be unable to
+    /// resend a script.
     pub(crate) async fn fetch_scripts(&self, names: Vec<Bytes>) {
         let question = |number| PubSub::FindScripts { number, names };
         for answer in self.ask_within(Duration::from_millis(REQUEST_MS), question).await {
@@ -108,12 +108,12 @@ impl Relay {
         }
     }
 
-    /// Asks a node that has just connected for its loaded scripts, unless they are the same as here.
+    /// Asks a node that has just connected for its loaded scripts, unless they match this node's.
     pub(super) fn compare_scripts(&self, connection: &Connection) {
         connection.tell(&PubSub::CompareScripts { number: 0, digest: self.cluster.scripts.digest() });
     }
 
-    /// Sends a question to all nodes that understand it, and gathers the answers that come in time.
+    /// Sends a query to all nodes that support it, and collects the replies that arrive in time.
     async fn ask(&self, question: impl FnOnce(u64) -> PubSub) -> Vec<PubSub> {
         self.ask_within(PATIENCE, question).await
     }
@@ -129,14 +129,14 @@ impl Relay {
         let (done, all_answered) = oneshot::channel();
         let asked = Question { missing, answers: Vec::new(), done: Some(done) };
         self.open.borrow_mut().insert(number, asked);
-        // What has come by then counts, whether or not all have answered.
+        // On timeout, use the replies that have arrived so far.
         let _ = timeout(limit, all_answered).await;
         let Some(asked) = self.open.borrow_mut().remove(&number) else { return Vec::new() };
         self.silent.borrow_mut().extend(asked.missing);
         asked.answers
     }
 
-    /// Acts on what another node has sent.
+    /// Handles a frame from another node.
     pub(super) fn hear(&self, connection: &Connection, heard: PubSub) {
         let (channels, scripts) = (&self.cluster.channels, &self.cluster.scripts);
         let answer = match heard {
@@ -179,7 +179,7 @@ impl Relay {
             }
             PubSub::Delivered { number } => return self.deliveries.end(connection.peer, number),
         };
-        // If the answer finds no room, the asker does not wait for it for long.
+        // If the queue is full the reply is dropped, and the requester soon times out.
         connection.tell(&answer);
     }
 
@@ -199,7 +199,7 @@ impl Relay {
     }
 }
 
-/// Adds up the subscribers of each name at all nodes.
+/// Sums the subscribers of each name over all nodes.
 fn joined(own: Vec<(Bytes, u64)>, answers: Vec<PubSub>) -> BTreeMap<Bytes, u64> {
     let others = answers.into_iter().flat_map(|answer| match answer {
         PubSub::Subscribed { names, .. } => names,

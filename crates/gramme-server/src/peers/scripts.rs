@@ -1,7 +1,7 @@
-//! The scripts that this node knows for EVALSHA. They are kept in memory only, as in Redis.
+//! This node's script cache for EVALSHA. It is in memory only, as in Redis.
 //!
-//! SCRIPT LOAD and SCRIPT FLUSH go to all nodes. A node that was away gets the loaded scripts when it connects, and asks the others
-//! for a script that it lacks. A script's name is its hash, so nodes cannot disagree about its text.
+//! SCRIPT LOAD and SCRIPT FLUSH go to all nodes. A node that was down gets the loaded scripts when it connects, and fetches any missing
+//! script from the others. A script's name is its hash, so nodes cannot disagree about its text.
 
 use bytes::Bytes;
 use gramme_commands::script::{ScriptCache, Text};
@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[derive(Default)]
 pub(crate) struct Scripts(Mutex<Caches>);
 
-/// There are two, so that many EVALs do not displace what clients have loaded.
+/// Two separate caches, so that many EVALs cannot evict the scripts that clients have loaded.
 #[derive(Default)]
 struct Caches {
     loaded: ScriptCache,
@@ -28,7 +28,7 @@ impl Scripts {
         caches.loaded.find(name).or_else(|| caches.evaluated.find(name))
     }
 
-    /// Remembers a script of EVAL, or one that another node has found.
+    /// Caches a script from EVAL, or one fetched from another node.
     pub(crate) fn keep(&self, text: &Text) {
         self.lock().evaluated.keep(text);
     }
@@ -41,7 +41,7 @@ impl Scripts {
         *self.lock() = Caches::default();
     }
 
-    /// Returns the texts of those of these scripts that it knows. Once they are large together, it leaves the rest out.
+    /// Returns the sources of those named scripts that are cached. Omits the rest once the total size is large.
     pub(super) fn sources_of(&self, names: &[Bytes]) -> Vec<Bytes> {
         let found =
             names.iter().filter_map(|name| self.find(str::from_utf8(name).ok()?)).map(|text| text.source);
@@ -53,7 +53,7 @@ impl Scripts {
         found.take_while(has_room).collect()
     }
 
-    /// Returns a number that is the same at nodes which have loaded the same scripts.
+    /// Returns a digest that is equal on nodes that have loaded the same scripts.
     pub(super) fn digest(&self) -> u64 {
         let start = |name: &str| u64::from_str_radix(name.get(..16)?, 16).ok();
         self.lock().loaded.all().filter_map(|(name, _)| start(name)).fold(0, |digest, start| digest ^ start)
@@ -64,7 +64,7 @@ impl Scripts {
     }
 }
 
-/// The size of texts at which an answer to another node ends.
+/// The total source size at which a reply to another node is cut off.
 const ANSWER_BYTES: usize = 1 << 20;
 
 #[cfg(test)]

@@ -231,16 +231,16 @@ async fn a_connection_of_the_wrong_kind_is_told_in_plain_words() {
     }
 }
 
-/// All machines of a cluster got new addresses, and a node tells an old one because it listens everywhere.
+/// All machines of a cluster got new addresses, and a node advertises its old one because it listens on all interfaces.
 #[test]
 fn peers_are_called_at_the_seeds_where_they_were_met_if_they_are_not_where_they_say() {
     run(async {
         let (b, c) = (host(2, &[]).await, host(3, &[]).await);
-        // By the cluster file, nobody is where the others look.
+        // No node is at the address that the cluster file gives.
         let a = host(1, &[&b.address, &c.address]).await;
         until(|| a.sees(&b) && a.sees(&c)).await;
         assert!(a.peers.cluster.who_is(b.id).ends_with(&b.address), "the log names where it is");
-        // Only the first shard calls seeds. The others go by what it has found.
+        // Only the first shard dials seeds. The others use what it has found.
         let other_shard = host(1, &[]).await;
         let b = host(2, &[]).await;
         other_shard.peers.cluster.roster.met_at(&b.address, b.id);
@@ -248,7 +248,7 @@ fn peers_are_called_at_the_seeds_where_they_were_met_if_they_are_not_where_they_
     });
 }
 
-/// A node once hung up here, and lost what the seed had sent first. So a new cluster failed reads for two seconds.
+/// Closing this connection would lose what the seed has already sent on it, and a new cluster would fail reads for two seconds.
 #[test]
 fn a_call_to_a_seed_stands_though_the_two_have_connected_meanwhile() {
     run(async {

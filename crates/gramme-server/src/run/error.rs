@@ -1,4 +1,4 @@
-//! The reasons why a server does not start, or ends.
+//! The errors that keep a server from starting, or stop it.
 
 use crate::config::cluster_file::ClusterFileError;
 use crate::config::identity::IdentityError;
@@ -9,7 +9,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-/// The reasons why a server did not start, or ended. `Display` is one sentence.
+/// Why a server did not start, or stopped. `Display` is one sentence.
 #[derive(Debug)]
 pub enum RunError {
     /// The settings contradict each other, or cannot work.
@@ -18,8 +18,7 @@ pub enum RunError {
     ClusterFile(ClusterFileError),
     /// This node is not among the cluster's members, and does not ask to join them.
     NotAMember { node: NodeId, file: PathBuf },
-    /// The peer door listens on all addresses, and neither the settings nor the cluster file say at which one peers
-    /// reach this node.
+    /// The peer door listens on all interfaces, and neither the settings nor the cluster file give an address to advertise.
     Nowhere(String),
     /// The server cannot listen on an address.
     Listen {

@@ -1,5 +1,5 @@
-//! Answers clients while the store opens, which may take minutes: Redis clients get LOADING and HTTP clients 503, so that
-//! they go on to another node.
+//! Replies to clients while the store opens, which may take minutes. Redis clients get LOADING and HTTP clients get 503, so that they move
+//! on to another node.
 
 use super::{RunError, Sockets, runtime};
 use crate::config::tls::Tls;
@@ -12,14 +12,14 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Answers clients until it is dropped.
+/// Replies to clients until it is dropped.
 pub(super) struct Opening {
     over: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Opening {
-    /// Begins to answer the clients of these sockets.
+    /// Starts replying to the clients of these sockets.
     pub(super) fn begin(sockets: &Sockets, tls: Option<&Tls>, files_max: usize) -> Result<Opening, RunError> {
         let failed = |e: std::io::Error| RunError::Start(format!("clients cannot be answered: {e}"));
         let doors = sockets.for_clients().map_err(failed)?;
@@ -45,7 +45,7 @@ impl Opening {
 
 impl Drop for Opening {
     fn drop(&mut self) {
-        // The receiver is gone only if the thread has ended already.
+        // The receiver is gone only if the thread has already exited.
         let _ = self.over.take().map(|over| over.send(()));
         let _ = self.thread.take().map(JoinHandle::join);
     }
@@ -67,7 +67,7 @@ async fn refuse_all(
                 Door::Http => while_opening(request),
                 Door::Resp => LOADING.to_vec(),
             }),
-            // Most likely the process has too many files open. Trying again at once would only burn a core.
+            // Most likely the process is out of file descriptors. Retrying immediately would only spin.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }

@@ -1,4 +1,4 @@
-//! Finds the name of a node and the addresses that it tells the others.
+//! Determines a node's name and the addresses that it advertises.
 
 use super::RunError;
 use crate::config::settings::Settings;
@@ -6,7 +6,7 @@ use crate::service::Place;
 use gramme_core::Member;
 use std::net::{IpAddr, SocketAddr};
 
-/// Returns the name of a node: the one in the settings, or the one in the cluster file, or one made of its id.
+/// Returns a node's name: from the settings, else from the cluster file, else derived from its id.
 pub(super) fn name(settings: &Settings, member: Option<&Member>) -> String {
     match member {
         _ if !settings.node_name.is_empty() => settings.node_name.clone(),
@@ -15,7 +15,7 @@ pub(super) fn name(settings: &Settings, member: Option<&Member>) -> String {
     }
 }
 
-/// Returns the address and zone of a node, as it tells them to the others. `door` is where its peer door listens.
+/// Returns the address and zone that a node advertises. `door` is where its peer door listens.
 pub(super) fn place(
     settings: &Settings,
     member: Option<&Member>,
@@ -34,15 +34,15 @@ pub(super) fn place(
     Ok(Place { address, zone: zone.unwrap_or_else(|| "default".to_owned()) })
 }
 
-/// Returns whether a node has moved since the cluster file was written: it listens at one certain address, and the file
-/// has another one of the same reach. If one is private and the other public, a router translates between the two. And a
-/// name in the file may mean any address.
+/// Returns whether a node has moved since the cluster file was written: it listens on one specific address, and the file has a different
+/// one of the same scope. If one is private and the other public, NAT is assumed. A host name in the file could resolve to any address, so
+/// it never counts as a move.
 fn has_moved(file: &str, door: SocketAddr) -> bool {
     let is_other = |before: SocketAddr| before != door && reach(before.ip()) == reach(door.ip());
     !door.ip().is_unspecified() && file.parse().is_ok_and(is_other)
 }
 
-/// From where an address can be reached.
+/// An address's scope: from where it can be reached.
 #[derive(PartialEq, Eq)]
 enum Reach {
     Machine,
@@ -59,8 +59,8 @@ fn reach(ip: IpAddr) -> Reach {
     }
 }
 
-/// Returns what the log should say if the others are told another address than the one in the cluster file, or one that
-/// this machine may not have. `is_here` says whether this machine has an address.
+/// Returns a warning if the advertised address differs from the one in the cluster file, or may not belong to this machine. `is_local` says
+/// whether this machine has an address.
 pub(super) fn remark(
     settings: &Settings,
     member: Option<&Member>,
@@ -93,8 +93,7 @@ pub(super) fn http(member: Option<&Member>, place: &Place, door: SocketAddr) -> 
     }
 }
 
-/// Returns the address of a door that this node tells the others. If the door listens on all addresses, the host is the
-/// one at which peers reach this node.
+/// Returns the address to advertise for a door. If the door listens on all interfaces, the host is that of the peer address.
 pub(super) fn advertised(door: SocketAddr, peer_address: &str) -> String {
     match peer_address.rsplit_once(':') {
         Some((host, _)) if door.ip().is_unspecified() => format!("{host}:{}", door.port()),

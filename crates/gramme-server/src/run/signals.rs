@@ -1,5 +1,5 @@
-//! The signals that a server heeds. SIGTERM and SIGINT ask it to stop. SIGHUP, which a terminal sends when it closes,
-//! does nothing: the node reads its settings only at its start, and a lost session must not end it.
+//! The server's signal handling. SIGTERM and SIGINT stop it. SIGHUP, which a terminal sends when it closes, is ignored: settings are read
+//! only at startup, and closing a terminal must not stop the node.
 
 use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -1,4 +1,4 @@
-//! The listening sockets of a server, and the thread that accepts connections and deals them to the shards.
+//! A server's listening sockets, and the thread that accepts connections and distributes them to the shards.
 
 use super::{Phase, RunError};
 use crate::config::settings::{ClientTls, Settings};
@@ -37,7 +37,7 @@ impl Sockets {
         Ok(Sockets { http, resp, peer, addresses, client_tls: settings.client_tls })
     }
 
-    /// Returns the sockets of the doors for clients once more, for those who come before the doors open.
+    /// Returns clones of the client doors' sockets, for clients that connect before the doors open.
     pub(super) fn for_clients(&self) -> io::Result<[(Door, TcpListener); 2]> {
         Ok([(Door::Http, self.http.try_clone()?), (Door::Resp, self.resp.try_clone()?)])
     }
@@ -52,8 +52,7 @@ impl Sockets {
     }
 }
 
-/// Accepts connections and deals them to the shards until the doors close. Also updates the figures of the store and of
-/// open files.
+/// Accepts connections and distributes them to the shards until the doors close. Also updates the metrics of the store and of open files.
 pub(super) async fn deal(service: Arc<Service>, doors: Doors, sockets: Sockets) {
     let mut phase = service.phase.clone();
     let tls = service.cluster.tls.as_ref().and_then(|tls| tls.for_clients(sockets.client_tls));
@@ -115,13 +114,13 @@ async fn deal_door(service: &Service, listener: TcpListener, door: Option<Door>,
                 tracing::warn!("a connection cannot be accepted: {e}");
                 complained = Some(Instant::now());
             }
-            // Most likely the process has too many files open. Trying again at once would only burn a core.
+            // Most likely the process is out of file descriptors. Retrying immediately would only spin.
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 }
 
-/// Warns an operator at the start if this node cannot take as many clients as others do.
+/// Warns at startup if the open file limit lowers the maximum number of clients.
 pub(super) fn say_how_many(service: &Service) {
     let (files_max, clients_max) = (service.places.files_max(), service.places.clients_max());
     if clients_max < CLIENTS_MAX {
@@ -139,7 +138,7 @@ fn listen(key: &'static str, address: &str) -> Result<TcpListener, RunError> {
         let mut address = first.ok_or_else(|| io::Error::other("the name means no address"))?;
         let open = |at: SocketAddr| Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP));
         let socket = if address.ip() == Ipv6Addr::UNSPECIFIED {
-            // `[::]` means all addresses of both families, also on systems that know only IPv4.
+            // `[::]` means all addresses of both families, even on systems that support only IPv4.
             let both = open(address).and_then(|socket| socket.set_only_v6(false).map(|()| socket));
             match both {
                 Err(e) if e.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error()) => {
@@ -151,7 +150,7 @@ fn listen(key: &'static str, address: &str) -> Result<TcpListener, RunError> {
         } else {
             open(address)?
         };
-        // Allows the port of a process that has just ended. The system still refuses a port on which a process listens.
+        // Allows reusing the port of a process that has just exited. The OS still refuses a port that is being listened on.
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())?;

@@ -1,4 +1,4 @@
-//! The events that wait for the shard's loop. One thread both adds and removes them.
+//! The event queue of a shard's loop. The same thread both adds and removes events.
 //!
 //! The inbox is bounded: connections stop reading while it is full, so that their sockets fill up and the peers have to
 //! wait.
@@ -15,7 +15,7 @@ pub(crate) struct Inbox {
     events: RefCell<VecDeque<Event>>,
     /// Wakes the shard's loop, if it waits for events.
     reader: RefCell<Option<Waker>>,
-    /// Wake the connections that wait for room.
+    /// Wake the connections that are waiting for capacity.
     writers: RefCell<Vec<Waker>>,
 }
 

@@ -1,10 +1,8 @@
-//! Moves work between the threads of a process. Each shard has a mailbox: a queue with a bell. The shard's own task
-//! empties the whole queue at once, so that a burst of letters costs one wake-up. If a shard's thread calls its own
-//! shard, the call does not go through the mailbox.
+//! Moves work between the threads of a process. Each shard has a mailbox: a queue and a notifier. The shard's task drains the whole queue
+//! at once, so a burst of messages costs one wake-up. A call from a shard's own thread bypasses the mailbox.
 //!
-//! Mailboxes are bounded. If a mailbox is full, a peer's message is dropped, as the network might have dropped it, and
-//! a call is refused with [`Reason::Overloaded`]. Letters that must not be lost (facts, sockets, the order to drain)
-//! are rare, and a mailbox always takes them.
+//! Mailboxes are bounded. When one is full, a peer's message is dropped, as the network might have done, and a call is refused with
+//! [`Reason::Overloaded`]. Messages that must not be lost (facts, sockets, the request to drain) are rare, and always accepted.
 
 use crate::config::tls::Secured;
 use crate::net::ConnectionPermit;
@@ -20,38 +18,38 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{Notify, oneshot};
 
-/// What one thread sends to a shard.
+/// A message from another thread to a shard.
 #[derive(Debug)]
 pub(crate) enum Letter {
-    /// A message of a peer that another shard's connection has read.
+    /// A peer's message that another shard's connection has read.
     Event(Event),
-    /// A client's request that another shard's connection read. The answer goes back through the channel.
+    /// A client's request that another shard's connection has read. The response goes back through the channel.
     Call(Call, oneshot::Sender<Response>),
     /// A client's socket, which this shard serves.
     Client(ConnectionPermit, std::net::TcpStream),
-    /// A socket that somebody has just opened at the peer door.
+    /// A new connection at the peer door, before its handshake.
     Stranger(std::net::TcpStream),
-    /// A connection whose handshake another shard has finished, and which this shard keeps.
+    /// A peer connection whose handshake another shard has completed, for this shard to take over.
     Peer(Box<Handed>),
-    /// The order to refuse new calls, and to report when no call is in flight and everything is durable.
+    /// A request to refuse new calls, and to report when none is in flight and everything is durable.
     Drain(oneshot::Sender<()>),
 }
 
-/// A peer's connection on its way from one shard to another.
+/// A peer connection that is moving from one shard to another.
 #[derive(Debug)]
 pub(crate) struct Handed {
     pub(crate) socket: std::net::TcpStream,
     /// The TLS state that belongs to the socket, if the nodes use TLS.
     pub(crate) secured: Option<Secured>,
-    /// What the peer said of itself in the handshake.
+    /// The peer's handshake message.
     pub(crate) peer: Hello,
     /// The bytes that were read from the socket and not decoded yet.
     pub(crate) read: BytesMut,
-    /// The seat in the roster that belongs to this connection.
+    /// This connection's registration in the roster.
     pub(crate) seat: crate::net::roster::Seat,
 }
 
-/// Starts a call on a shard's own thread, and sends its answer back.
+/// Starts a call on a shard's own thread, and sends its response back.
 pub(crate) type Serve = dyn Fn(Call, oneshot::Sender<Response>);
 
 thread_local! {
@@ -59,7 +57,7 @@ thread_local! {
     static HERE: RefCell<Option<(usize, Weak<Serve>)>> = const { RefCell::new(None) };
 }
 
-/// Makes this thread known as the one that runs this shard.
+/// Registers the current thread as the one that runs `shard`.
 pub(crate) fn live_here(shard: usize, serve: &Rc<Serve>) {
     HERE.set(Some((shard, Rc::downgrade(serve))));
 }
@@ -91,20 +89,20 @@ impl Shards {
         self.boxes.len()
     }
 
-    /// Notes the partition of a call, and since when the client's connection was empty. Returns the shard that owns the
-    /// partition. Shard 0 serves calls about no partition.
+    /// Sets a call's partition, and the time when its client's connection was last empty. Returns the shard that owns the partition, or
+    /// shard 0 for a call without one.
     pub(crate) fn owner(&self, call: &mut Call) -> usize {
         call.emptied = emptied::last();
         call.partition = call.request.partition(self.partitions);
         call.partition.map_or(0, |partition| usize::from(partition.0) % self.count())
     }
 
-    /// Makes the shard that owns the partition of a call serve it, and returns the answer.
+    /// Sends a call to the shard that owns its partition, and returns the response.
     pub(crate) async fn call(&self, mut call: Call) -> Response {
         self.call_on(self.owner(&mut call), call).await
     }
 
-    /// Makes this shard serve a call, and returns the answer.
+    /// Sends a call to `shard`, and returns the response.
     pub(crate) async fn call_on(&self, shard: usize, call: Call) -> Response {
         let (answer, answered) = oneshot::channel();
         let mailbox = &self.boxes[shard];
@@ -123,7 +121,7 @@ impl Shards {
             drop(letters);
             mailbox.bell.notify_one();
         }
-        // The shard ended during the call, so nobody knows how far the call got.
+        // An error means that the shard stopped during the call, so the outcome is unknown.
         answered.await.unwrap_or_else(|_| {
             let outcome = gramme_core::Outcome::MaybeApplied;
             Response::Failed(Box::new(Failure { outcome, ..Failure::not_applied(Reason::Unavailable) }))
@@ -144,21 +142,21 @@ impl Shards {
         dropped
     }
 
-    /// Delivers a letter that must not be lost.
+    /// Delivers a message that must not be lost.
     pub(crate) fn post(&self, shard: usize, letter: Letter) {
         let mailbox = &self.boxes[shard];
         mailbox.letters.lock().unwrap_or_else(PoisonError::into_inner).push(letter);
         mailbox.bell.notify_one();
     }
 
-    /// Tells a fact to every shard but `except`.
+    /// Sends a fact to every shard but `except`.
     pub(crate) fn tell(&self, fact: &Fact, except: Option<usize>) {
         for shard in (0..self.count()).filter(|&shard| Some(shard) != except) {
             self.post(shard, Letter::Event(Event::Fact(fact.clone())));
         }
     }
 
-    /// Waits for letters in the mailbox of `shard`, and moves them all into `letters`.
+    /// Waits for messages in the mailbox of `shard`, and moves them all into `envelopes`.
     pub(crate) async fn collect(&self, shard: usize, letters: &mut Vec<Letter>) {
         let mailbox = &self.boxes[shard];
         loop {
@@ -170,8 +168,7 @@ impl Shards {
         }
     }
 
-    /// Closes the mailbox of a shard that ends. Later calls are refused, and the calls that wait in the mailbox get an
-    /// error.
+    /// Closes the mailbox of a shard that is stopping. Later calls are refused, and queued calls get an error.
     pub(crate) fn close(&self, shard: usize) {
         let mailbox = &self.boxes[shard];
         mailbox.closed.store(true, Ordering::Release);
@@ -179,8 +176,8 @@ impl Shards {
     }
 }
 
-/// How many letters may wait before a mailbox refuses messages and calls: as many as in the queue of one peer. If a
-/// shard cannot take a message within a few milliseconds, the answer comes too late to help.
+/// The queue length at which a mailbox refuses messages and calls: the same as for one peer's queue. If a shard cannot take a message
+/// within a few milliseconds, the reply would be too late to help.
 const LETTERS_MAX: usize = gramme_core::limits::PEER_QUEUE_MESSAGES_MAX;
 
 #[cfg(test)]
