@@ -1,16 +1,16 @@
-//! One shard of one node: its state, and what requests and background tasks need to use it.
+//! One shard of one node. This file defines its handle, [`Node`], and the state behind it.
 //!
 //! ```text
-//! mod      holds the shard's handle and the state behind it
-//! open     opens the shard with its `options` and its stored state (`load`: that of the ring)
-//! known    answers questions about settings, layouts, replicas and peers
-//! local    reads, lists and merges this node's own records, for peers and for its own coordinators
-//! former   reads and removes the data of partitions of which this node is no longer a home
-//! primary  answers which node is the primary of a partition
-//! tasks    starts the shard's work, and counts what is under way
-//! listen   notices peers that are silent, and a disk or an event loop that stood still
-//! time     asks the peers for their clocks
-//! state    what background tasks keep in memory between their rounds
+//! open       opens the shard from its `options` and its stored state (`load`: the state of the ring)
+//! accessors  looks up settings, layouts, replicas and peers
+//! local      reads, lists and merges this node's own records, for peers and for local coordinators
+//! fetch      fetches the missing elements of large collections
+//! former     scans and removes the data of partitions of which this node is no longer a home
+//! primary    determines the primary of a partition
+//! tasks      spawns the shard's tasks, and counts the work in flight
+//! monitor    detects silent peers, and stalls of the disk or the event loop
+//! time       asks the peers for their clocks
+//! state      the in-memory state of requests and background tasks
 //! ```
 //!
 //! Invariant: a partition's records change only on the shard that owns it, one row at a time. A write is durable
@@ -97,7 +97,7 @@ pub(crate) struct Inner {
     ask_clocks_at: Cell<Mono>,
     /// How far this node's own clock was ahead of cluster time when the shard last reported it.
     clock_ahead_ms: Cell<i64>,
-    /// Notified when a peer has answered what its clock says.
+    /// Notified when a peer has reported its clock.
     told: Signal,
     pub(crate) directory: Cell<DataState>,
     pub(crate) hedges: Cell<u64>,
@@ -111,9 +111,9 @@ pub(crate) struct Inner {
     /// The number of peers' requests that wait for the disk.
     pub(crate) served: Cell<usize>,
     draining: Cell<bool>,
-    /// Set when a peer refuses this node because it was removed, and cleared once the node is connected to most
-    /// members. A few connected peers prove nothing, because they may have been removed too. The node's own data
-    /// directory may not know of the removal if it is empty or an old copy.
+    /// Set when a peer rejects this node as removed, and cleared once it is connected to a majority of the members. A few connected peers
+    /// prove nothing, because they may have been removed too. The node's own data directory may not know of the removal if it is empty or
+    /// an old backup.
     pub(crate) shunned: Cell<bool>,
     idle: Signal,
 }

@@ -1,6 +1,5 @@
-//! Stages the changes of the ring that administrators want, and computes what a commit of them would do. This
-//! node stores a staged change durably and tells everyone. If it declines a change, for example because it does
-//! not know the node that the change names, it says why in one sentence and stages nothing.
+//! Stages the ring changes that administrators request, and computes what committing them would do. A staged change is stored durably and
+//! gossiped. If a change is declined, for example because it names an unknown node, nothing is staged and the error says why.
 
 use crate::request::{Health, Planned, Wanted};
 use crate::ring::{cluster_gossip, commit};
@@ -11,8 +10,7 @@ use gramme_core::layout::staged::{Change, Staged};
 use gramme_core::{Layout, Member, NodeId, Stamp};
 use std::sync::Arc;
 
-/// Stages a change. If an administrator declares a node lost that was removed already, this is done at once, since
-/// nothing moves.
+/// Stages a change. Declaring an already removed node lost is committed immediately instead, since no data moves.
 pub(crate) async fn stage(node: &Node, wanted: &Wanted) -> Result<(), String> {
     may_change(node)?;
     let (_, head) = head(node);
@@ -26,7 +24,7 @@ pub(crate) async fn stage(node: &Node, wanted: &Wanted) -> Result<(), String> {
     publish(node, &all, stamp).await
 }
 
-/// Takes back all staged changes.
+/// Discards all staged changes.
 pub(crate) async fn unstage(node: &Node) -> Result<(), String> {
     may_change(node)?;
     let (_, head) = head(node);
@@ -78,7 +76,7 @@ pub(crate) fn may_change(node: &Node) -> Result<(), String> {
     let chain = change.chain.borrow();
     if let Some(decree) = chain.contradiction() {
         return Err(format!(
-            "two layouts are known for {decree}, which no sound cluster has: nothing may be changed before somebody has looked, see `gramme cluster history`"
+            "two layouts are known for {decree}, which must never happen: the ring cannot change until an administrator has investigated, see `gramme cluster history`"
         ));
     }
     let head = chain.head().1;
@@ -91,7 +89,7 @@ pub(crate) fn may_change(node: &Node) -> Result<(), String> {
     Ok(())
 }
 
-/// Stores the staged changes that have this stamp, durably, and tells everyone.
+/// Durably stores and gossips the staged changes that have this stamp.
 async fn publish(node: &Node, all: &Staged, stamp: Stamp) -> Result<(), String> {
     let fresh = all.singles().filter(|(_, one)| one.single() == Some((stamp, node.id())));
     let entry = |one: Staged| Entry { stamp, tie: node.id().0, bytes: one.encode().into() };

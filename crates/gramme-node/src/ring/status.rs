@@ -43,7 +43,7 @@ pub(crate) fn status(node: &Node) -> RingStatus {
     }
 }
 
-/// The nodes that ask to join: they have published entries about themselves, and are not members and never were.
+/// The nodes waiting to join: they have published entries about themselves, but have never been members.
 pub(crate) fn asking(node: &Node, head: &Layout) -> Vec<NodeKnown> {
     let mut known = node.nodes_known();
     let is_out = |id: NodeId| head.removed().contains(&id) || id == node.id() && node.0.shunned.get();
@@ -94,7 +94,7 @@ fn history(chain: &Chain) -> Vec<HistoryItem> {
     items
 }
 
-/// The number of slots that have another home than before.
+/// The number of slots whose home has changed.
 fn moved(before: &Layout, after: &Layout) -> usize {
     let comes = |p: usize| {
         let partition = PartitionId(p as u16);

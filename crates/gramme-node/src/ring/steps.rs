@@ -1,6 +1,5 @@
-//! Takes this node from one layout to the next. Shard 0 looks at what every node has reported, takes the step that
-//! may be taken next, and reports it durably to everyone. The decision depends only on what this node knows, so shard
-//! 0 may look at any time and any number of times.
+//! Drives this node from one layout to the next. Shard 0 reads every node's reported progress, takes the next step if it may, and durably
+//! publishes its own progress. The decision depends only on local knowledge, so it can be evaluated at any time and any number of times.
 //!
 //! ```text
 //! step    shard 0 reports it when
@@ -24,7 +23,7 @@ use gramme_wire::hello::COMMANDS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Takes a shard's report of how far it has switched to new layouts.
+/// Handles a shard's report of its progress with new layouts.
 pub(crate) fn heard(node: &Node, report: SwitchReport) {
     if node.0.options.shard != 0 {
         return;
@@ -34,7 +33,7 @@ pub(crate) fn heard(node: &Node, report: SwitchReport) {
     }
 }
 
-/// Takes the next step, if it may be taken; see the module.
+/// Takes the next step of the ring change, if it is allowed.
 pub(crate) fn look(node: &Node) {
     if node.0.options.shard != 0 {
         return;
@@ -73,7 +72,7 @@ pub(crate) fn look(node: &Node) {
     }
 }
 
-/// Compares gossip with a peer at once, because a request of the peer has shown that the peer uses other layouts.
+/// Reconciles gossip with a peer immediately, because its request has shown that it uses different layouts.
 pub(crate) fn differs(node: &Node, peer: NodeId) {
     let now = node.0.env.now();
     let last = node.0.ring_change.compared_at.get();
@@ -119,7 +118,7 @@ fn step_taken(node: &Node, stand: &Stand, mine: Progress, may_read: bool) -> Opt
     }
 }
 
-/// Tells every shard to use these layouts, unless shard 0 has already done so.
+/// Sends these layouts to every shard, unless shard 0 has already done so.
 fn install(node: &Node, live: Live) {
     let Some(installing) = node.0.ring_change.install(live) else { return };
     node.0.env.probe(Probe::RingInstalled);
@@ -127,7 +126,7 @@ fn install(node: &Node, live: Live) {
     node.0.layout_switch.hand(installing);
 }
 
-/// Reports how far this node has come with the ring change, unless it has done so already.
+/// Publishes this node's progress in the ring change, unless it has already done so.
 fn say(node: &Node, progress: Progress) {
     let stamp = node.stamp_after(Stamp::default());
     node.0.cluster.say_progress(node.id(), progress, stamp);
@@ -165,7 +164,7 @@ fn leaving(chain: &Chain, said: &BTreeMap<NodeId, Progress>) -> Vec<NodeId> {
     said.iter().filter_map(leaves).collect()
 }
 
-/// Tells the runtime the layouts and the peers of this node, if they have changed.
+/// Passes this node's layouts and peers to the runtime, if they have changed.
 pub(crate) fn tell_outside(node: &Node) {
     let change = &node.0.ring_change;
     let live = change.installed();

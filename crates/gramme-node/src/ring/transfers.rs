@@ -1,4 +1,4 @@
-//! Shows what a shard pulls and hands over because the ring changes.
+//! Reports what a shard pulls and hands over during a ring change.
 //!
 //! The counts begin at 0 when the process starts. What is left to pull and to hand over follows from the state of the
 //! replicas.

@@ -1,8 +1,8 @@
-//! Orders that the cluster uses newer formats. An administrator gives the order once every member runs a release that
-//! can read them; [`gramme_core::gossip::level`] has the levels, and `docs/upgrade.md` is for administrators.
+//! Switches the cluster to newer formats. An administrator requests this once every member runs a release that can read them.
+//! [`gramme_core::gossip::level`] has the levels, and `docs/upgrade.md` is for administrators.
 //!
-//! A new cluster needs no order: if the data directories of all first members were made by releases that know a level,
-//! no node of an older release has ever been there.
+//! A new cluster switches by itself: if the data directories of all founding members were created by releases that know a level, no older
+//! release has ever been part of it.
 
 use crate::request::Health;
 use crate::ring::{cluster_gossip, stage};
@@ -21,7 +21,7 @@ pub(crate) fn look(node: &Node) {
     };
     if let Some(level) = newest {
         let entry = Entry { stamp: Stamp::default(), tie: 0, bytes: Default::default() };
-        // If there is no room for it, the next news brings the node here again.
+        // If the queue is full, this is retried when the next gossip arrives.
         node.0.cluster.keep(Name::Level(level), entry);
     }
 }
@@ -35,7 +35,7 @@ fn is_new(node: &Node, known: &Gossip, level: u32) -> bool {
     is_first && head.members().iter().all(|member| says(member.id))
 }
 
-/// Orders that the cluster uses the newest formats of this release.
+/// Switches the cluster to the newest formats of this release.
 pub(crate) async fn order(node: &Node) -> Result<(), String> {
     stage::may_change(node)?;
     if node.0.cluster.known().level() >= LEVEL {

@@ -1,5 +1,4 @@
-//! Changes the users of the cluster, and tells the runtime who they are. Of two changes of one user that are made at
-//! different nodes at the same time, the later one counts.
+//! Changes the users of the cluster, and passes them to the runtime. If one user is changed concurrently at two nodes, the last write wins.
 
 use crate::env::Accounts;
 use crate::ring::{cluster_gossip, stage};
@@ -9,7 +8,7 @@ use gramme_core::gossip::{Entry, Gossip, Name};
 use gramme_core::limits::{USER_BYTES_MAX, USER_GRANTS_MAX, USER_NAME_BYTES_MAX, USER_TOKENS_MAX, USERS_MAX};
 use std::sync::Arc;
 
-/// Sets a user, or removes it (`None`), durably, and tells everyone.
+/// Durably sets a user, or removes it (`None`), and gossips the change.
 pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<(), String> {
     let (_, head) = stage::head(node);
     if head.removed().contains(&node.id()) || node.0.shunned.get() {
@@ -23,7 +22,7 @@ pub(crate) async fn set(node: &Node, name: &str, user: Option<&User>) -> Result<
     let entry = {
         let known = node.0.cluster.known();
         if known.level() == 0 {
-            return Err("this cluster does not use the formats that users need yet, so that nodes of an older release can come back: order them with `gramme cluster upgrade`".to_string());
+            return Err("this cluster does not use the formats that users need yet, so that nodes of an older release can come back: enable them with `gramme cluster upgrade`".to_string());
         }
         let key = Name::User(name.to_string().into());
         let before = known.get(&key);
@@ -50,18 +49,18 @@ fn check(name: &str, user: Option<&User>, entry: &Entry) -> Result<(), String> {
     }
     if user.grants.len() > USER_GRANTS_MAX || entry.bytes.len() > USER_BYTES_MAX {
         return Err(format!(
-            "{name} would have too many rights: at most {USER_GRANTS_MAX}, with {USER_BYTES_MAX} bytes together"
+            "{name} would have too many permissions: at most {USER_GRANTS_MAX}, with {USER_BYTES_MAX} bytes together"
         ));
     }
     Ok(())
 }
 
-/// Tells the runtime the stored users.
+/// Passes the stored users to the runtime.
 pub(crate) fn tell_at_start(node: &Node) {
     node.0.env.accounts_are(accounts(&node.0.cluster.known()));
 }
 
-/// Tells the runtime the users, if one of these entries is about them.
+/// Passes the users to the runtime, if one of these entries affects them.
 pub(crate) fn tell_outside(node: &Node, taken: &[(Name, Entry)]) {
     if taken.iter().any(|(name, _)| matches!(name, Name::User(_) | Name::Level(_))) {
         tell_at_start(node);

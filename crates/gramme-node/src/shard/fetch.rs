@@ -1,8 +1,8 @@
-//! Gets the elements for a record that another node has sent with summaries (`docs/protocol.md#large-collections`).
+//! Fetches the elements for a record that another node has sent with summaries (`docs/protocol.md#large-collections`).
 //!
-//! Nearly always this node knows the state on which the record is built, and the changes came with it. Otherwise it fetches from the
-//! sender the elements in which that state differs from one of its own. A shard runs one fetch at a time for a key and a peer. The
-//! writes that wait meanwhile build on each other, so that one fetch serves them all.
+//! Nearly always this node has the state on which the record is based, and the delta came with the record. Otherwise it fetches from the
+//! sender the elements that differ from a local state. A shard runs one fetch at a time per key and peer. The writes that queue up
+//! meanwhile build on each other, so one fetch serves them all.
 
 use crate::memory::Pressure;
 use crate::probe::Probe;
@@ -19,7 +19,7 @@ use gramme_wire::{PeerReply, PeerRequest, Reason};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Decodes a record that a node has sent for a merge, and gets the elements of those siblings that are news here.
+/// Decodes a record that was sent for a merge, and fetches the elements of the siblings that are new here.
 pub(crate) async fn receive(
     node: &Node,
     from: NodeId,
@@ -46,8 +46,8 @@ pub(crate) async fn receive(
     Ok(StoredRecord::new(&record))
 }
 
-/// Replaces summaries of a record that the node `from` has sent with their elements: at least in the siblings that are still wanted
-/// when it is their turn.
+/// Replaces the summaries in a record from the node `from` with their elements, at least in the siblings for which `is_wanted` still holds
+/// when their fetch starts.
 pub(crate) async fn complete(
     node: &Node,
     from: NodeId,
@@ -69,7 +69,7 @@ pub(crate) async fn complete(
     let failures = queue.failures.get();
     let _turn = queue.turn.lock().await;
     while let Some(summary) = lacking(record) {
-        // If a fetch has failed meanwhile, the states of those who waited are as old as that one. A new request has better chances.
+        // If a fetch has failed meanwhile, the waiters' states are just as outdated. A new request is more likely to succeed.
         if queue.failures.get() != failures {
             return Err(Reason::Unavailable);
         }
@@ -94,7 +94,7 @@ pub(crate) async fn complete(
     Ok(())
 }
 
-/// Replaces all summaries in the join of some answers. Asks the nodes that have sent them, one after the other.
+/// Replaces all summaries in the join of some replies, by asking their senders one after another.
 pub(crate) async fn complete_joined<'a>(
     node: &Node,
     partition: PartitionId,
@@ -135,7 +135,7 @@ async fn fetch(
     fetched.map(Arc::new)
 }
 
-/// Answers a node that fetches elements.
+/// Serves one page of another node's fetch.
 pub(crate) async fn give(
     node: &Node,
     partition: PartitionId,
@@ -150,7 +150,8 @@ pub(crate) async fn give(
         .map_err(|_| Reason::Invalid("the collection has no such range".to_string()))
 }
 
-/// Returns a state of a collection if this node has it, in memory or on its disk. If it has another one, that is in memory afterwards.
+/// Returns the state of a collection with this checksum, from memory or disk. If the disk has a different state, that one is cached
+/// afterwards.
 async fn held(node: &Node, partition: PartitionId, key: &Key, checksum: u64) -> Option<Arc<Elements>> {
     if let Some(known) = node.0.store.state(&rows::key_row(partition, KIND_DATA, key), checksum) {
         return Some(known);

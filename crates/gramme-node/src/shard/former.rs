@@ -11,8 +11,8 @@ use bytes::Bytes;
 use gramme_core::limits::ROW_COST_BYTES;
 use gramme_storage::{EngineError, Page};
 
-/// Goes through every row of a former home: adds its dots to the seen clock, and removes void records. Ends early if
-/// the node becomes a home again, because the replica then begins with an empty seen clock.
+/// Scans every row of a former home, adding its dots to the seen clock and removing void records. Stops early if the node becomes a home
+/// again, because the replica then starts with an empty seen clock.
 pub(crate) async fn look_at_rows(node: &Node, replica: &Replica) -> Result<(), EngineError> {
     let mut pages = pages_of(rows::row(replica.partition().0, KIND_DATA, &[]));
     node.0.store.wait_all().await?;
@@ -41,7 +41,7 @@ pub(crate) fn pages_of(prefix: Bytes) -> Pages {
     Pages::of(prefix, 128, 1 << 20)
 }
 
-/// Reads the next page, then waits until background work may handle as many bytes as the page has.
+/// Reads the next page, then waits until the background budget covers its size.
 pub(crate) async fn next_page(node: &Node, pages: &mut Pages) -> Result<Option<Page>, EngineError> {
     let page = pages.next(|scan| node.0.store.scan(scan)).await?;
     if let Some(page) = &page {
@@ -51,8 +51,8 @@ pub(crate) async fn next_page(node: &Node, pages: &mut Pages) -> Result<Option<P
     Ok(page)
 }
 
-/// Removes all rows that begin with this prefix, durably. The elements of a large collection go together with its record:
-/// otherwise, if the node crashed in between, the next record of the key would find elements that it does not name.
+/// Durably removes all rows with this prefix. A large collection's elements are removed in the same batch as its record. Otherwise a crash
+/// in between would leave orphaned elements for the key's next record.
 pub(crate) async fn remove_rows(node: &Node, prefix: Bytes) -> Result<(), EngineError> {
     let mut pages = pages_of(prefix);
     while let Some(page) = next_page(node, &mut pages).await? {

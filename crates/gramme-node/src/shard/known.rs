@@ -1,4 +1,4 @@
-//! Answers questions about a shard: its settings, layouts, replicas and peers.
+//! Accessors for a shard's settings, layouts, replicas and peers.
 
 use super::Node;
 use crate::admission::Admission;
@@ -17,7 +17,7 @@ impl Node {
         self.0.buckets.borrow().settings(bucket)
     }
 
-    /// The settings of every bucket for which somebody has set any, in order of name.
+    /// The settings of every configured bucket, sorted by name.
     pub fn all_settings(&self) -> Vec<(String, BucketSettings)> {
         let buckets = self.0.buckets.borrow();
         buckets.facts().map(|(name, fact)| (name.to_string(), fact.settings.clone())).collect()
@@ -49,7 +49,7 @@ impl Node {
         homes.iter().map(|(&partition, replica)| (partition, replica.clone())).collect()
     }
 
-    /// The other homes of a partition in any live layout, without those that are lost for good.
+    /// The other homes of a partition in any live layout, except those declared lost.
     pub(crate) fn co_homes(&self, partition: PartitionId) -> Vec<NodeId> {
         let mut homes = self.live().homes(partition);
         homes.retain(|&home| home != self.id());
@@ -61,8 +61,7 @@ impl Node {
         self.is_verified(replica) && self.generation_of(replica).complete
     }
 
-    /// Whether all other homes have said, since the start of the process, what they remember of a replica here, or
-    /// the replica has waited long enough for them.
+    /// Whether all other homes have reported what they remember of a local replica since the process started, or the wait has timed out.
     pub(crate) fn is_verified(&self, replica: &Replica) -> bool {
         let is_connected = |home| self.0.detector.borrow().is_connected(home);
         replica.is_verified(|| self.co_homes(replica.partition()), is_connected)
@@ -99,8 +98,7 @@ impl Node {
         self.live().voices().clone().into_iter().filter(move |&id| id != me)
     }
 
-    /// Whether this node is connected to most of the other members of the layout that reads use. If so, these members
-    /// take this node for a member too.
+    /// Whether this node is connected to a majority of the other members of the layout that reads use. If so, they accept it as a member.
     pub(crate) fn sees_most(&self) -> bool {
         let live = self.live();
         let others = live.reads().members().iter().map(|member| member.id).filter(|&id| id != self.id());
@@ -125,14 +123,13 @@ impl Node {
         self.0.hlc.borrow_mut().reading(wall_ms)
     }
 
-    /// The time up to which expired values count as deleted, for a node that joins or compares the records of several
-    /// homes. It is later than the time by which homes remove such values, so that nobody takes a removed value for a
-    /// lost one.
+    /// The cutoff up to which expired values count as deleted when records of several homes are joined or compared. It is later than the
+    /// cutoff for reclaiming, so that a reclaimed value is never mistaken for a lost one.
     pub(crate) fn past_ms(&self) -> u64 {
         self.0.env.past_ms(self.0.options.upkeep.expiry_after_ms / 2)
     }
 
-    /// Whether this node takes a node for up, suspect or down. It takes itself for up.
+    /// Whether this node considers a node up, suspect or down. It always considers itself up.
     pub(crate) fn health(&self, node: NodeId) -> Health {
         if node == self.id() { Health::Up } else { self.0.detector.borrow().health(node, self.0.env.now()) }
     }

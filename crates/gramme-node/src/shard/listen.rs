@@ -1,4 +1,4 @@
-//! Notices when this node itself stood still, and when its peers are silent.
+//! Detects stalls of this node and silent peers, and sends pings.
 
 use super::Node;
 use crate::env::Mono;
@@ -17,9 +17,9 @@ impl Node {
         }
     }
 
-    /// Called when this node has stood still, by its own clock or by its peers'. It then refuses writes for a moment,
-    /// and does not blame its peers for having heard nothing from them. It asks them for their clocks at once: what they say
-    /// after their answers is new.
+    /// Called when this node's own clock or its peers' show that it was frozen. It then refuses writes for a moment, and does not blame its
+    /// peers for the silence. It also asks for their clocks immediately, because anything that follows those replies was sent after the
+    /// stall.
     pub(crate) fn thaw(&self, now: Mono) {
         self.0.pulse.borrow_mut().thaw(now);
         self.0.env.probe(Probe::Thawed);
@@ -28,7 +28,7 @@ impl Node {
         self.0.ask_clocks_at.set(now);
     }
 
-    /// Judges all peers anew. `late` says by how much this node missed its own timer.
+    /// Re-evaluates the health of all peers. `late` is how late this node's own timer fired.
     pub(crate) fn look_around(&self, late: Duration) {
         let now = self.0.env.now();
         let stall = self.0.store.stalls_for();
@@ -44,7 +44,7 @@ impl Node {
         }
     }
 
-    /// Finds the peers that have gone silent, tells the requests that wait for them, and pings these peers.
+    /// Finds the peers that have gone silent, notifies the requests that wait for them, and pings those peers.
     pub(crate) fn listen(&self) {
         let now = self.0.env.now();
         let gone = self.0.detector.borrow_mut().listen(now);
@@ -60,8 +60,8 @@ impl Node {
         peer != self.id() && self.0.detector.borrow().is_silent(peer)
     }
 
-    /// Pings a peer from which nothing has come for a while. Callers do this before a question whose answer may take
-    /// long, since only a ping then shows whether the peer still answers.
+    /// Pings a peer that has been quiet for a while. Call this before a slow request, during which only a ping shows whether the peer is
+    /// still responsive.
     pub(crate) fn ping_if_quiet(&self, peer: NodeId) {
         let quiet = self.0.detector.borrow().quiet_for(peer, self.0.env.now());
         if quiet >= Duration::from_millis(FALLBACK_AFTER_MS_MIN) {

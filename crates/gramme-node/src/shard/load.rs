@@ -131,8 +131,7 @@ pub(crate) async fn load_acceptor(env: &Env, chain: &Chain) -> Result<Option<Acc
         env.probe(Probe::Corrupt);
         return Ok(None);
     };
-    // An error would say that the acceptor knows another layout with the same number. The chain of layouts raises the
-    // alarm for that.
+    // An error would mean that the acceptor knows a different layout with the same number. The chain of layouts raises the alarm for that.
     let _ = acceptor.settle(settled);
     Ok(Some(acceptor))
 }

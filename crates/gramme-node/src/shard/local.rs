@@ -36,7 +36,7 @@ pub(crate) async fn read(
         }
         None => {
             let hints = node.0.hints.get(partition).map(|hints| hints.replica().clone());
-            // A former home answers with the data that it still has, as a fallback answers with its hints.
+            // A former home replies with the data that it still has, as a fallback does with its hints.
             let encoded = match hints.or_else(|| node.former_home(partition)) {
                 Some(replica) => replica.read(key).await.map_err(disk)?.encoded.clone(),
                 None => Bytes::new(),
@@ -63,9 +63,9 @@ pub(crate) async fn read_home(
     at_one_frontier(node, replica, look).await
 }
 
-/// Reads what a home holds, and returns the frontier that was in force from before the read until after it. A
-/// later frontier would claim what the read has not yet seen. An earlier one would not cover what this home has
-/// meanwhile cut from a clock, and values that had been overwritten would come back.
+/// Runs a read, and returns the frontier that was in effect throughout it, retrying if that changes. A later frontier would claim writes
+/// that the read has not seen. An earlier one would not cover dots pruned from the clock in the meantime, and overwritten values would come
+/// back.
 async fn at_one_frontier<T>(
     node: &Node,
     replica: &Replica,
@@ -96,8 +96,8 @@ pub(crate) fn read_here(
     });
 }
 
-/// Joins a record with what this node holds. Answers once that is durable, or at once if the write is buffered.
-/// `request` is a [`PeerRequest::Merge`] of the node `from`.
+/// Joins a record with the local one. Replies once that is durable, or immediately if the write is buffered. `request` is a
+/// [`PeerRequest::Merge`] from the node `from`.
 pub(crate) fn merge_here(
     node: &Node,
     from: NodeId,
@@ -147,7 +147,7 @@ async fn merge(
     }
 }
 
-/// Answers a merge once its batch is durable, or at once if the write is buffered.
+/// Acknowledges a merge once its batch is durable, or immediately if the write is buffered.
 pub(crate) fn stored(
     node: &Node,
     partition: PartitionId,
@@ -163,15 +163,15 @@ pub(crate) fn stored(
     node.0.store.when_durable(batch, move |fate| answer(merge_reply(fate)));
 }
 
-/// Whether this node is a home whose copy is complete, and which holds the record that a reader names. Returns the batch
-/// that must be durable before the node says so.
+/// Checks whether this node has a complete replica whose record matches the reader's mark. If so, returns the batch that must be durable
+/// before it replies.
 pub(crate) fn holds(node: &Node, partition: PartitionId, key: &Key, have: Mark) -> Option<BatchId> {
     let replica = node.home(partition).filter(|home| node.is_complete(home))?;
     let (own, batch) = node.0.store.bytes_at_hand_to_show(&replica.row(key))?;
     (mark_of(&own) == Some(have)).then_some(batch)
 }
 
-/// Returns how the large collections of a record differ from a reader's state, if this node knows that state and they differ little.
+/// Returns the delta from a reader's state to the record's large collections, if this node knows that state and the delta is small.
 fn changed_since(
     node: &Node,
     partition: PartitionId,
@@ -203,7 +203,7 @@ pub(crate) fn take_over(
     node.home(partition)?.take_over(key, record, after)
 }
 
-/// Shows a buffered write to readers, and measures for how long a crash could still lose it.
+/// Makes a buffered write visible to readers, and measures for how long a crash could still lose it.
 pub(crate) fn buffer(node: &Node, partition: PartitionId, key: &Key, batch: BatchId) {
     let (env, began) = (node.0.env.clone(), node.0.env.now());
     node.0.store.show(&rows::key_row(partition, KIND_DATA, key), batch);
@@ -235,8 +235,7 @@ async fn keep_hint(
     Ok(merged)
 }
 
-/// Reads a page of the rows that this node holds as a home of a partition. `asked` is a [`PeerRequest::List`], or
-/// a [`PeerRequest::Copy`], which takes all buckets.
+/// Reads a page of a local replica's rows. `request` is a [`PeerRequest::List`], or a [`PeerRequest::Copy`], which covers all buckets.
 pub(crate) async fn rows_here(
     node: &Node,
     partition: PartitionId,
@@ -291,10 +290,10 @@ pub(crate) async fn rows_here(
     })
 }
 
-/// Returns an encoded record with no more than a list of keys needs.
+/// Strips an encoded record down to what a key listing needs.
 fn without_values(node: &Node, encoded: Bytes) -> Bytes {
     let Ok(mut record) = decode_record(&encoded) else { return encoded };
-    // Only their elements show whether the siblings of a collection leave any. A home soon unites those of a large one.
+    // Only merging a collection's siblings shows whether it is empty. Large ones are skipped, since a home soon merges those.
     if record.siblings().len() > 1 && record.summaries().next().is_none() {
         collection::show(&mut record, node.reading_ms());
     }

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 impl Node {
-    /// Opens a shard. If it is shard 0, the caller must then tell the runtime which layouts the node uses.
+    /// Opens a shard. For shard 0, the caller must then pass the node's layouts to the runtime.
     pub(crate) async fn opened(env: Env, options: Options) -> Result<Node, EngineError> {
         let admission = Admission::new(env.clone());
         let store = Store::new(env.clone(), options.cache_bytes, options.shards, admission.clone());
@@ -55,7 +55,7 @@ impl Node {
                 continue;
             }
             let home = Replica::open(&shared, partition).await?;
-            // A former home may become a home again, and must then keep its hash tree up to date.
+            // A former home may become a home again, and must then keep its Merkle tree up to date.
             home.watched_by(trees.clone());
             if !is_home {
                 former_homes.insert(partition, Rc::new(FormerHome::new(Rc::new(home))));
@@ -83,17 +83,16 @@ impl Node {
             _ => load_acceptor(&env, &chain).await?,
         };
         if let Some(noted) = loss {
-            // Empty bytes stand for a memory that was lost.
+            // Empty bytes mark the acceptor's state as lost.
             store.append_plain([(rows::node_row(KIND_ACCEPTOR, &[]), Bytes::new()), noted])?;
         }
         let cluster = ClusterGossip::open(&env, &options, known, &store, &hlc)?;
         let ring_change = RingChange::new(chain, acceptor, live.clone());
-        // Commits begin only now, so that the first batch holds everything appended so far. If the disk has no room,
-        // the store refuses whatever is appended after that batch.
+        // Commits start only now, so that the first batch holds everything appended so far. If the disk is full, the store refuses whatever
+        // is appended after that batch.
         env.spawn("commit", store.clone().commit_for_ever());
         match store.wait_all().await {
-            // With a full disk the shard opens all the same. It takes no writes before there is room, and reads need
-            // none.
+            // The shard opens even with a full disk. It serves reads, but accepts no writes until there is space.
             Ok(()) | Err(EngineError::Full) => {}
             Err(cause) => return Err(cause),
         }
@@ -152,7 +151,7 @@ impl Node {
         })))
     }
 
-    /// Opens this node's home replica of a partition, as its disk remembers it.
+    /// Opens this node's replica of a partition from disk.
     pub(crate) async fn open_home(&self, partition: PartitionId) -> Result<Rc<Replica>, EngineError> {
         let home = Replica::open(&self.0.hints.shared, partition).await?;
         home.watched_by(self.0.trees.clone());

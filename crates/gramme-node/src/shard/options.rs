@@ -16,7 +16,7 @@ pub struct Options {
     pub shard: usize,
     /// The number of shards that the node has.
     pub shards: usize,
-    /// What this node says of itself to the other nodes.
+    /// What this node publishes about itself.
     pub fact: NodeFact,
     /// The id of the data directory.
     pub store: StoreId,
@@ -25,15 +25,14 @@ pub struct Options {
     pub cache_bytes: usize,
     /// The bytes that this shard may keep as hints for homes.
     pub hint_bytes_max: u64,
-    /// The time-out of a request whose client names none, in milliseconds.
+    /// The default request timeout, in milliseconds.
     pub request_ms: u64,
     /// How often background work is done.
     pub upkeep: Upkeep,
     /// Whether homes compare what they have seen and pull what they lack. Off only in tests in which read repair has
     /// to work alone.
     pub exchange: bool,
-    /// Whether some plain requests take the general way, from their start or from any later moment, although nothing is
-    /// unusual. On only in the simulator.
+    /// Whether to force some requests off the fast path for no reason, at the start or at any later point. Only the simulator sets this.
     pub mixes_ways: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Answers which node is the primary of a partition, and what this shard may do without a round.
+//! Determines the primary of a partition, and what this shard may do without a round.
 
 use super::Node;
 use super::state::{LocalLock, Tenure};
@@ -22,7 +22,7 @@ impl Node {
             || self.0.detector.borrow().is_connected(node) && !self.0.reach.borrow().is_silent(node)
     }
 
-    /// Finds out whether a peer for which this shard has waited a while still answers.
+    /// Checks whether a peer that this shard has been waiting for still replies.
     pub(crate) fn probe(&self, peer: NodeId) {
         if peer != self.id() && self.reaches(peer) && self.0.reach.borrow_mut().probe(peer) {
             self.ping_own_shard(peer);
@@ -30,14 +30,14 @@ impl Node {
         }
     }
 
-    /// Pings the peer's shard that has this one's number, and with it most of this one's partitions.
+    /// Pings the peer's shard with the same number as this one, which owns most of the same partitions.
     pub(crate) fn ping_own_shard(&self, peer: NodeId) {
         let deadline = self.0.env.now() + Duration::from_millis(PING_MS);
         self.0.routes.tell(peer, PartitionId(self.0.options.shard as u16), PeerRequest::Ping, deadline);
     }
 
-    /// Returns the node that should be the primary of a partition: its first home in reach, or else its first such fallback. Leaves
-    /// out the nodes in `avoided`.
+    /// Returns the node that should be a partition's primary: its first reachable home, or else its first reachable fallback. Skips the
+    /// nodes in `avoided`.
     pub(crate) fn first_in_reach(&self, partition: PartitionId, avoided: &[NodeId]) -> Option<NodeId> {
         let live = self.0.live.borrow();
         let mut list = live.reads().preference_list(partition).iter().copied();
@@ -58,8 +58,8 @@ impl Node {
         self.takes_writes() && self.0.store.stalls_for() < Duration::from_millis(SILENCE_MS)
     }
 
-    /// Whether this node serves a partition although its disk has stalled lately. It does as the last home in reach, since the next
-    /// primary would be a fallback, which takes no additions. Disks on shared storage stall together.
+    /// Whether this node keeps serving a partition despite a recent disk stall. It does if it is the last reachable home, since the next
+    /// primary would be a fallback, which accepts no increments. Disks on shared storage stall together.
     pub(crate) fn is_last_resort(&self, partition: PartitionId) -> bool {
         let live = self.live();
         let mut homes = live.reads().homes(partition).iter().copied();
@@ -73,7 +73,7 @@ impl Node {
         store.check().is_ok() && !store.is_full() && !store.is_under(Pressure::Full) && !self.is_leaving()
     }
 
-    /// Whether a GET may count on this node's copy of a key: no transaction is about to change it.
+    /// Whether a GET may rely on this node's copy of a key: no transaction is about to change it.
     pub(crate) fn may_read_unlocked(&self, partition: PartitionId, key: &Key) -> bool {
         usize::from(partition.0) < self.0.live.borrow().partitions()
             && self.is_primary(partition)
@@ -98,7 +98,7 @@ impl Node {
         self.0.hlc.borrow_mut().next(self.0.env.time_ms())
     }
 
-    /// Makes later stamps greater than one of another node.
+    /// Advances the hybrid clock past a stamp from another node.
     pub(crate) fn observe(&self, stamp: Stamp) {
         if stamp > self.0.hlc.borrow().last() {
             self.0.hlc.borrow_mut().observe(stamp, self.0.env.time_ms());

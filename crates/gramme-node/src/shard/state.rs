@@ -1,5 +1,4 @@
-//! What a shard keeps in memory for its background tasks, between their rounds. Nothing here uses a
-//! [`crate::shard::Node`].
+//! The in-memory state of a shard's requests and background tasks. Nothing here uses a [`crate::shard::Node`].
 
 mod audits;
 mod buckets;
