@@ -1,4 +1,4 @@
-//! What the server asks of the operating system: clocks, random numbers and open files.
+//! Operating system services: clocks, random numbers and open files.
 
 pub(crate) mod clock;
 pub(crate) mod files;

@@ -1,14 +1,12 @@
-//! Connections to other nodes. Each shard keeps a connection of its own to every peer of the ring ([`dial`]), and
-//! accepts those that other nodes open. The two nodes first check each other's identity ([`meet`]), and then exchange
-//! messages ([`connection`]). Nodes that ask to join are no peers of the ring: this node does not call them, but
-//! accepts their connections. It disconnects a node that leaves the ring.
+//! Connections to other nodes. Each shard dials its own connection to every peer in the ring ([`dial`]), and accepts those that other nodes
+//! open. After a handshake in which the two nodes check each other's identity, they exchange messages ([`connection`]). A node that asks to
+//! join is not in the ring yet, so this node accepts its connections but does not dial it. A node that leaves the ring is disconnected.
 //!
-//! A pair of shards has two connections, one dialled by each side. While the connection that the node with the smaller
-//! id has dialled stands, it carries all messages, and the other is a spare. So each wake-up ends in one write per
-//! peer, and replies leave together with requests.
+//! Each pair of shards has two connections, one dialled by each side. The one dialled by the node with the smaller id carries all messages
+//! while it is up, and the other is a spare. So each wake-up ends in one write per peer, and replies are batched with requests.
 //!
-//! Invariant: a shard gets messages only from a peer that has proved that it knows the cluster's secret, and that is
-//! not decommissioned. At most one process of a node may be connected at a time ([`super::net::roster`]).
+//! Invariant: a shard receives messages only from peers that have proved that they know the cluster's secret, and that are not
+//! decommissioned. At most one process per node may be connected at a time ([`super::net::roster`]).
 
 pub(crate) mod channels;
 mod cluster_state;
@@ -59,8 +57,8 @@ pub(crate) struct Peers {
     relay: Rc<Relay>,
     inbox: Rc<Inbox>,
     metrics: Rc<ShardMetrics>,
-    /// A bell for each peer that this shard dials. It rings when the peer has called, since a call back is then likely
-    /// to succeed, and when the node is no longer a peer.
+    /// Wakes the dial task of each peer. It is notified when the peer has connected to this node, since dialling back is then likely to
+    /// succeed, and when the node is no longer a peer.
     bells: RefCell<BTreeMap<NodeId, Rc<Notify>>>,
     complaints: RefCell<BTreeMap<String, (String, Instant)>>,
 }
@@ -95,7 +93,7 @@ impl Peers {
             let from = socket
                 .peer_addr()
                 .map_or_else(|_| "an unknown address".into(), |addr| plain_address(addr).to_string());
-            // If this node has called itself, the calling side knows whether that is a fault, and logs it.
+            // If this node has dialled itself, the dialling side knows whether that is an error, and logs it.
             if let Err(e) = peers.serve_stranger(socket).await
                 && !e.is_yourself()
             {
@@ -106,7 +104,7 @@ impl Peers {
         });
     }
 
-    /// Keeps a connection whose handshake another shard has finished.
+    /// Takes over a connection whose handshake another shard has completed.
     pub(crate) fn keep(self: &Rc<Self>, handed: Handed) {
         let peers = self.clone();
         tokio::task::spawn_local(async move {
@@ -166,9 +164,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Returns whether this shard keeps the connections of the peer's shard. If both nodes run the same number of
-    /// shards, the peer's shard asks only about partitions that this shard owns. Messages about the whole node go
-    /// between the first shards of both.
+    /// Returns whether this shard owns the connections from the peer's shard. If both nodes have the same number of shards, the peer's
+    /// shard sends requests only for partitions that this shard owns. Node-wide messages go between the two nodes' first shards.
     fn is_home_of(&self, peer: &Hello) -> bool {
         self.home_of(peer) == self.shard
     }
@@ -222,7 +219,7 @@ impl Peers {
         }
     }
 
-    /// Logs why a call failed. If the peer says that this node was removed, tells that to all shards.
+    /// Logs why dialling failed. If the peer says that this node was removed, notifies all shards.
     fn was_refused(&self, who: &str, why: &MeetError) {
         if why.is_removed() {
             self.shards.tell(&Fact::Removed, None);
@@ -252,12 +249,12 @@ impl Peers {
     }
 }
 
-/// Checks by the first byte whether the other side uses TLS if and only if this node does.
+/// Checks from the first byte that the other side uses TLS if and only if this node does.
 async fn check_kind(socket: &TcpStream, is_secured: bool) -> Result<(), MeetError> {
     let mut first = [0];
     let peeked = timeout(MEET_TIME, socket.peek(&mut first)).await;
     match peeked.map_err(|_| MeetError::Late)?? {
-        // It has hung up.
+        // The other side has closed the connection.
         0 => Ok(()),
         _ if is_secured == (first[0] == HANDSHAKE) => Ok(()),
         _ if is_secured => Err(MeetError::Plain),
@@ -265,8 +262,8 @@ async fn check_kind(socket: &TcpStream, is_secured: bool) -> Result<(), MeetErro
     }
 }
 
-/// Sets the options of a peer's socket: small messages leave at once, and the system notices a peer that has vanished
-/// without closing its connection.
+/// Configures a peer's socket: small messages are sent immediately, and the OS detects a peer that has vanished without closing its
+/// connection.
 fn prepare(socket: &TcpStream) {
     let keepalive = socket2::TcpKeepalive::new().with_time(SILENCE_MAX).with_interval(Duration::from_secs(1));
     let options = socket2::SockRef::from(socket);
@@ -279,8 +276,8 @@ fn prepare(socket: &TcpStream) {
     }
 }
 
-/// How long a handshake may take: two round trips, a durable write on either side, and the time that [`super::net::roster`] waits
-/// for the connections of an old process to end.
+/// The handshake timeout. It covers two round trips, a durable write on each side, and the time that [`super::net::roster`] waits for an
+/// old process's connections to close.
 const MEET_TIME: Duration = Duration::from_secs(5);
 /// How long sent bytes may stay unacknowledged before the system closes the connection.
 const SILENCE_MAX: Duration = Duration::from_secs(5);

@@ -1,13 +1,12 @@
 //! Limits the memory for requests that are still arriving, such as half an upload or half a Redis command.
 //!
-//! Small requests take no room, so they never wait for larger ones here. For a larger request, the door takes room for
-//! the whole announced size before it reads on, and the request waits if there is too little. Requests that are larger
-//! than the usual maximum of a value have one half of the room for themselves, so that a few slow ones do not keep all
-//! others waiting. If a client falls silent in the middle of a request, it loses its room: soon if others wait for
-//! room, and after a while in any case.
+//! Small requests need no reservation, so they never wait behind larger ones. For a larger request, the door reserves the whole announced
+//! size before it continues reading, and waits if too little memory is free. Requests above the default maximum value size share a separate
+//! half of the memory, so that a few slow ones cannot block all others. A client that stalls mid-request loses its reservation: quickly if
+//! others are waiting for memory, and eventually in any case.
 //!
-//! Once a larger request has arrived, it waits for its turn. If hundreds of them were written at the same moment, no
-//! disk could store them within the deadline of a request.
+//! Once a larger request has arrived, it waits for a processing permit. If hundreds were written at once, no disk could store them within
+//! the request deadline.
 
 use gramme_core::limits::{ARRIVING_SMALL_BYTES, SILENT_MS, SILENT_WANTED_MS, VALUE_BYTES_DEFAULT_MAX};
 use std::sync::Arc;
@@ -19,8 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) struct MemoryLimit {
     usual: Share,
     large: Share,
-    /// Lets one request at a time grow beyond the room that it took. Otherwise several requests that hold room and need
-    /// more would wait for each other for ever.
+    /// Lets one request at a time grow beyond its reservation. Otherwise requests that hold memory and need more could deadlock.
     growth: Arc<Semaphore>,
     turns: Arc<Semaphore>,
     share_bytes: usize,
@@ -45,7 +43,7 @@ impl Share {
 }
 
 impl MemoryLimit {
-    /// Makes rooms that are all free: `arriving_bytes` for requests that arrive, and `turn_bytes` for those in work.
+    /// Creates a limit of `arriving_bytes` for requests that are arriving, and `processing_bytes` for those being processed.
     pub(crate) fn new(arriving_bytes: usize, turn_bytes: usize) -> Arc<MemoryLimit> {
         let semaphore = |count| Arc::new(Semaphore::new(count));
         let (growth, turns) = (semaphore(1), semaphore(turn_bytes));
@@ -54,7 +52,7 @@ impl MemoryLimit {
         Arc::new(MemoryLimit { usual, large, growth, turns, share_bytes, turn_bytes })
     }
 
-    /// Returns the room of a new request, which has taken nothing yet.
+    /// Returns the permit for a new request, with nothing reserved yet.
     pub(crate) fn room(self: &Arc<Self>) -> MemoryPermit {
         MemoryPermit {
             rooms: self.clone(),
@@ -79,7 +77,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// The room of one request. Dropping this value frees the room.
+/// One request's memory reservation, which is released on drop.
 pub(crate) struct MemoryPermit {
     rooms: Arc<MemoryLimit>,
     is_large: bool,
@@ -89,7 +87,7 @@ pub(crate) struct MemoryPermit {
     turn: Option<OwnedSemaphorePermit>,
 }
 
-/// The error for a client that has stopped in the middle of a request.
+/// The error for a client that has stalled in the middle of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Silent;
 
@@ -99,12 +97,12 @@ impl MemoryPermit {
         bytes <= self.bytes
     }
 
-    /// Returns whether the request has taken any of the shared room.
+    /// Returns whether the request has reserved any shared memory.
     pub(crate) fn is_taken(&self) -> bool {
         !self.taken.is_empty()
     }
 
-    /// Waits until the request may have `bytes` bytes in all, and a few more.
+    /// Waits until the request may have `bytes` bytes in total, plus a small margin.
     pub(crate) async fn grow(&mut self, bytes: usize) {
         if self.holds(bytes) {
             return;
@@ -126,7 +124,7 @@ impl MemoryPermit {
         } else {
             let taken = self.share().take(&self.rooms.growth, 1).await;
             self.taken.extend(taken);
-            // The request may now grow without taking more room, since the size of a command is limited too.
+            // The request may now grow without further reservations, since a command's size is limited anyway.
             self.bytes = usize::MAX;
         }
     }
@@ -135,19 +133,19 @@ impl MemoryPermit {
         if self.is_large { &self.rooms.large } else { &self.rooms.usual }
     }
 
-    /// Waits until the node may begin to serve a request that has arrived whole and has `bytes` bytes.
+    /// Waits until the node may start processing a complete request of `bytes` bytes.
     pub(crate) async fn begin(&mut self, bytes: usize) {
         if self.is_taken() {
             self.turn = take(&self.rooms.turns, bytes.min(self.rooms.turn_bytes)).await;
         }
     }
 
-    /// Ends the turn of the request, so that another may begin.
+    /// Releases the processing permit, so that another request may start.
     pub(crate) fn end(&mut self) {
         self.turn = None;
     }
 
-    /// Waits for more of a request. Returns an error if the client is silent for too long.
+    /// Waits for more of a request. Fails if the client sends nothing for too long.
     pub(crate) async fn more<T>(&self, read: impl Future<Output = T>) -> Result<T, Silent> {
         let mut read = std::pin::pin!(read);
         let mut silent = Duration::ZERO;
@@ -164,7 +162,7 @@ impl MemoryPermit {
     }
 }
 
-/// How long a client may be silent in the middle of a request.
+/// How long a client may stall in the middle of a request.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(SILENT_MS);
 const PATIENCE_WANTED: Duration = Duration::from_millis(SILENT_WANTED_MS);
 const GROWTH_BYTES: usize = 1 << 20;
@@ -178,7 +176,7 @@ mod tests {
 
     const LARGE: usize = 16 << 20;
 
-    /// Returns requests that together hold all the room there is.
+    /// Returns permits that together use up the memory for large requests.
     fn fill(rooms: &Arc<MemoryLimit>) -> Vec<MemoryPermit> {
         let take = || {
             let mut room = rooms.room();

@@ -1,8 +1,8 @@
 //! Records which process of each node is connected, and at which addresses clients reach the node. All shards share the
 //! roster.
 //!
-//! Invariant: at most one process of a node holds seats at a time. Two processes may run under one id if somebody has
-//! copied a data directory or a settings file, and this node never talks to both.
+//! Invariant: at most one process per node id is registered at a time. Two processes may run with the same id if a data directory or
+//! settings file was copied, and this node never talks to both.
 
 use gramme_core::NodeId;
 use gramme_wire::hello::Hello;
@@ -32,7 +32,7 @@ pub(crate) struct Doors {
     pub(crate) resp: String,
 }
 
-/// Belongs to one connection to a member. It is dropped when the connection ends.
+/// One connection's registration in the roster. It is dropped when the connection ends.
 pub(crate) struct Seat {
     roster: Arc<Roster>,
     node: NodeId,
@@ -45,8 +45,8 @@ impl std::fmt::Debug for Seat {
 }
 
 impl Roster {
-    /// Returns a seat for a connection to the process that sent `peer`, or `None` if another process with the same id
-    /// stays connected. If that process has just died, this waits a moment for its connections to end.
+    /// Registers a connection to the process that sent `peer`. Returns `None` if another process with the same id stays connected. In case
+    /// that process has just died, waits briefly for its connections to close.
     pub(crate) async fn sit(self: &Arc<Self>, peer: &Hello) -> Option<Seat> {
         let patience = tokio::time::sleep(PATIENCE);
         tokio::pin!(patience);
@@ -69,17 +69,17 @@ impl Roster {
         self.doors.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
     }
 
-    /// Records which node answers at a seed.
+    /// Records which node was reached at a seed address.
     pub(crate) fn met_at(&self, seed: &str, node: NodeId) {
         self.at_seeds.lock().unwrap_or_else(PoisonError::into_inner).insert(seed.to_owned(), node);
     }
 
-    /// Returns the node that last answered at a seed.
+    /// Returns the node that was last reached at a seed address.
     pub(crate) fn at_seed(&self, seed: &str) -> Option<NodeId> {
         self.at_seeds.lock().unwrap_or_else(PoisonError::into_inner).get(seed).copied()
     }
 
-    /// Returns the seed at which a node last answered.
+    /// Returns the seed address at which a node was last reached.
     pub(crate) fn seed_of(&self, node: NodeId) -> Option<String> {
         let at_seeds = self.at_seeds.lock().unwrap_or_else(PoisonError::into_inner);
         at_seeds.iter().find(|(_, met)| **met == node).map(|(seed, _)| seed.clone())
@@ -117,5 +117,5 @@ impl Drop for Seat {
     }
 }
 
-/// How long this machine may take to notice that the connections of a dead process have ended.
+/// How long this machine may take to notice that a dead process's connections have closed.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -5,8 +5,8 @@ use gramme_wire::Outgoing;
 use std::io;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// Writes everything in `bytes`, which nearly always lies in one piece. A plain write of that costs less than a vectored
-/// one. If the future is dropped, the next call goes on from there.
+/// Writes all of `bytes`. It is nearly always contiguous, and then a plain write is cheaper than a vectored one. Cancel-safe: the next call
+/// resumes where this one stopped.
 pub(crate) async fn write_all(
     socket: &mut (impl AsyncWrite + Unpin),
     bytes: &mut Outgoing,

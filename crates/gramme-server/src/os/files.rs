@@ -1,6 +1,5 @@
-//! Counts the files that this process has open, and those that it may open. Each connection counts as an open file, and
-//! so does each table that the store reads. If the store cannot open a file, the store is broken until the next start.
-//! So clients must not take the last files.
+//! Tracks this process's open files and their limit. Each connection takes a file descriptor, and so does each table that the store reads.
+//! A store that fails to open a file is broken until the next start, so clients must never take the last descriptors.
 
 use gramme_core::limits::{FILES_KEPT_MAX, FILES_KEPT_MIN, FILES_MIN};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -24,7 +23,7 @@ pub(crate) fn raise() -> Result<usize, String> {
     Ok(max)
 }
 
-/// Returns how many files this process has open; `None` if the system does not say.
+/// Returns how many files this process has open, or `None` if the OS does not report it.
 pub(crate) fn open() -> Option<usize> {
     const OPEN: &str = "/proc/self/fd";
     // Since version 6.2 Linux gives the number as the size of the directory.
@@ -34,14 +33,13 @@ pub(crate) fn open() -> Option<usize> {
     }
 }
 
-/// Returns how many files clients may take if the node itself has `own` files open. Some files stay free for the node:
-/// its store opens more of them as it grows, and several at once while it merges tables.
+/// Returns how many files clients may use while the node itself has `own` open. Some are reserved for the node: its store opens more as it
+/// grows, and several at once during compaction.
 pub(crate) fn left(max: usize, own: usize) -> usize {
     max.saturating_sub(own + kept(max))
 }
 
-/// Returns how many clients must be disconnected. This is 0 while at least half of the files that are kept free for the
-/// node are still free.
+/// Returns how many clients must be disconnected. This is 0 while at least half of the node's reserve is still free.
 pub(crate) fn crowd(max: usize, own: usize, clients: usize) -> usize {
     (own + clients + kept(max) / 2).saturating_sub(max).min(clients)
 }

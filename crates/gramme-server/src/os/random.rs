@@ -1,5 +1,5 @@
-//! Random numbers from the operating system, fetched in blocks. Every id that Gramme makes needs 64 or 128 bits that no
-//! other process has drawn or will ever draw.
+//! Random numbers from the operating system, fetched in blocks. Every id that Gramme generates needs 64 or 128 bits that are unique across
+//! all processes.
 
 use gramme_core::RequestId;
 use std::cell::RefCell;
@@ -28,7 +28,7 @@ impl Random {
         words.pop().unwrap_or_default()
     }
 
-    /// Returns a request id for a write to which its client gave no name.
+    /// Returns a request id for a write whose client did not supply one.
     pub(crate) fn request_id(&self) -> RequestId {
         RequestId(u128::from(self.word()) << 64 | u128::from(self.word()))
     }

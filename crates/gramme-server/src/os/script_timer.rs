@@ -1,13 +1,13 @@
-//! Measures the processor time of scripts.
+//! Measures the CPU time of scripts.
 
 use gramme_commands::script::Timer;
 use rustix::time::{ClockId, clock_gettime};
 use std::time::{Duration, Instant};
 
-/// Starts a timer that is up once this thread has had so many milliseconds of processor time.
+/// Starts a timer that expires once this thread has used `time_ms` milliseconds of CPU time.
 ///
-/// Reading the processor time takes a system call. So the timer first lets a millisecond pass, which most scripts never reach, and
-/// afterwards reads it only when the time can be up.
+/// Reading the CPU time takes a system call. So the timer skips the first millisecond, which most scripts never exceed, and afterwards
+/// reads it only when the limit could have been reached.
 pub(crate) fn start(time_ms: u64) -> Timer {
     let allowed = Duration::from_millis(time_ms);
     let (mut earliest, mut end) = (Instant::now() + UNMEASURED.min(allowed), None);
@@ -28,5 +28,5 @@ fn processor_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// The beginning of a script, which counts as processor time without a measurement.
+/// The initial period of a script that counts as CPU time without being measured.
 const UNMEASURED: Duration = Duration::from_millis(1);

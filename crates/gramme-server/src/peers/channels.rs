@@ -1,7 +1,7 @@
-//! The channels and patterns to which clients of this node have subscribed. All shards share them.
+//! The pub/sub subscriptions of this node's clients, shared by all shards.
 //!
-//! Each subscriber has a queue of messages, which its connection empties as fast as the client reads. If too many wait,
-//! the node disconnects the client, which then knows that it has missed some.
+//! Each subscriber has a message queue, which its connection drains as fast as the client reads. If the queue grows too large, the client
+//! is disconnected, so it knows that it has missed messages.
 
 use super::sentinel_events;
 use crate::users::Who;
@@ -24,9 +24,9 @@ use tokio::sync::Notify;
 #[derive(Default)]
 pub(crate) struct Channels {
     subscriptions: Mutex<Subscriptions>,
-    /// How many bytes the messages take that wait for subscribers.
+    /// The total size of the messages that are queued for subscribers.
     held: Arc<AtomicUsize>,
-    /// The most bytes for subscriptions, and again for messages, that the node's memory limit allows.
+    /// The node's memory allowance for subscriptions. The same amount applies to messages.
     affordable_bytes: OnceLock<usize>,
     /// The bits of the setting for keyspace notifications.
     notifications: AtomicU64,
@@ -63,7 +63,7 @@ impl Channels {
         self.affordable_bytes.get().map_or(bytes_max, |&bytes| bytes.min(bytes_max))
     }
 
-    /// Adds a subscription. Returns the error for the client if there is no room for it.
+    /// Adds a subscription. Returns the error for the client if a limit is exceeded.
     pub(crate) fn subscribe(
         &self,
         subject: Subject,
@@ -96,7 +96,7 @@ impl Channels {
         Ok(())
     }
 
-    /// Removes a subscription that is there.
+    /// Removes a subscription, if it exists.
     pub(crate) fn unsubscribe(&self, subject: Subject, name: &Bytes, client: &Subscriber) {
         let mut all = self.lock();
         let names = &mut all.names[subject as usize];
@@ -110,7 +110,7 @@ impl Channels {
         all.bytes -= name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
     }
 
-    /// Hands a message to the subscribers of a channel on this node. Returns how many got it.
+    /// Queues a message for this node's subscribers of a channel. Returns how many received it.
     pub(crate) fn publish(&self, subject: Subject, channel: &Bytes, message: &Bytes) -> u64 {
         let all = self.lock();
         let exact = all.names[subject as usize].get(channel).map(|subscribed| (None, subscribed));
@@ -156,7 +156,7 @@ impl Channels {
         matching.chain(exact).map(|subscribed| subscribed.clients.len() as u64).sum()
     }
 
-    /// Gives up the subscribers with the most messages while all messages together take too much memory.
+    /// Evicts the subscribers with the largest backlog until the queued messages fit in the memory limit.
     fn make_room(&self, all: &Subscriptions) {
         while self.held.load(Relaxed) > self.affordable(SUBSCRIBERS_BYTES_MAX) {
             let clients = all.names.iter().flat_map(BTreeMap::values).flat_map(|it| it.clients.values());
@@ -199,11 +199,11 @@ pub(crate) struct Subscriber {
 struct Waiting {
     messages: VecDeque<Heard>,
     bytes: usize,
-    /// Whether there were too many. The client gets no further ones, and must go.
+    /// Whether the queue has overflowed. The client gets no more messages, and must be disconnected.
     is_behind: bool,
 }
 
-/// A published message. However many subscribers have not read it yet, it is in memory once.
+/// A published message. It is stored once, however many subscribers have yet to read it.
 struct Message {
     subject: Subject,
     channel: Bytes,
@@ -211,7 +211,7 @@ struct Message {
     _held: Held,
 }
 
-/// A message as a subscriber gets it.
+/// A message in one subscriber's queue.
 struct Heard {
     /// The pattern that the channel matches; `None` if the client has subscribed to the channel itself.
     pattern: Option<Bytes>,
@@ -236,7 +236,7 @@ impl Heard {
     }
 }
 
-/// Bytes that count as taken until this is dropped.
+/// Bytes that count against the memory limit until this is dropped.
 struct Held {
     all: Arc<AtomicUsize>,
     bytes: usize,
@@ -277,7 +277,7 @@ impl Subscriber {
         self.bell.notify_one();
     }
 
-    /// Drops all messages. The connection then ends.
+    /// Drops all queued messages. The connection then closes.
     fn give_up(&self) {
         *self.lock() = Waiting { is_behind: true, ..Waiting::default() };
         self.bell.notify_one();
@@ -297,13 +297,13 @@ impl Subscriber {
         }
     }
 
-    /// Returns how many bytes of messages wait, or `None` if there were too many.
+    /// Returns how many bytes of messages are queued, or `None` if the queue has overflowed.
     pub(crate) fn waiting_bytes(&self) -> Option<usize> {
         let waiting = self.lock();
         (!waiting.is_behind).then_some(waiting.bytes)
     }
 
-    /// Resolves when a message has come.
+    /// Resolves when a message has arrived.
     pub(crate) async fn told(&self) {
         self.bell.notified().await;
     }
@@ -313,14 +313,14 @@ impl Subscriber {
     }
 }
 
-/// Copies small bytes, which would otherwise keep the whole buffer of a connection in memory.
+/// Copies a small slice, which would otherwise keep the connection's whole buffer alive.
 fn detached(bytes: &Bytes) -> Bytes {
     if bytes.len() < SHARED_BYTES_MIN { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
 }
 
-/// The memory that a subscription takes beside its name, about.
+/// The approximate memory of a subscription, excluding its name.
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
-/// The memory that a message takes beside its bytes, about.
+/// The approximate memory of a message, excluding its bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The data that all shards of this process need for their connections to peers: the identity of this node, and the
-//! ring. Shard 0 updates the ring whenever it changes.
+//! The state that all shards need for their peer connections: this node's identity, and the ring. Shard 0 updates the ring whenever it
+//! changes.
 
 use super::channels::Channels;
 use super::scripts::Scripts;
@@ -19,22 +19,21 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tokio::sync::watch;
 
 pub(crate) struct ClusterState {
-    /// What this node says of itself in handshakes. Each handshake sends a copy, with the newest layout, its shard and
-    /// a new nonce.
+    /// The template of this node's handshake message. Each handshake sends a copy with the current layout, its shard and a new nonce.
     pub(crate) hello: Hello,
     pub(crate) secret: Secret,
     pub(crate) identity: tokio::sync::Mutex<Identity>,
     pub(crate) roster: Arc<Roster>,
     pub(crate) tls: Option<Tls>,
     pub(crate) first: Arc<Layout>,
-    /// Peer doors that this node calls while some peer of the ring is not connected.
+    /// Peer addresses that this node dials while some peer in the ring is not connected.
     pub(crate) seeds: Vec<String>,
     ring: watch::Sender<Arc<Ring>>,
     /// Whether the ring has a member whose release has no rounds.
     has_older_member: AtomicBool,
-    /// What `/readyz` must know of this node and its peers.
+    /// The state of this node and its peers that `/readyz` needs.
     pub(crate) presence: Arc<Presence>,
-    /// The users of the cluster, and the level of its formats.
+    /// The cluster's users, and its format level.
     pub(crate) users: Users,
     /// What the clients of this node have subscribed to.
     pub(crate) channels: Channels,
@@ -73,7 +72,7 @@ impl ClusterState {
         }
     }
 
-    /// Returns cluster time, in milliseconds since 1970.
+    /// Returns the cluster time, as Unix time in milliseconds.
     pub(crate) fn time_ms(&self) -> u64 {
         wall_ms().saturating_add_signed(-self.clock_ahead_ms.load(Ordering::Relaxed))
     }
@@ -82,8 +81,7 @@ impl ClusterState {
         self.ring.borrow().clone()
     }
 
-    /// Returns a receiver of the present ring and of later ones. If several come in a short time, the receiver may see
-    /// only the last.
+    /// Returns a receiver for the current ring and later ones. After several quick changes, it may see only the last.
     pub(super) fn rings(&self) -> watch::Receiver<Arc<Ring>> {
         let mut rings = self.ring.subscribe();
         rings.mark_changed();
@@ -95,13 +93,13 @@ impl ClusterState {
         self.ring.send_replace(ring);
     }
 
-    /// Whether Redis commands run in rounds: all members can, and the cluster uses the formats of collections.
+    /// Whether Redis commands run in rounds: all members support them, and the cluster's format level includes collections.
     pub(crate) fn has_rounds(&self) -> bool {
         self.users.level() >= NUMBERS_FROM && !self.has_older_member.load(Ordering::Relaxed)
     }
 
-    /// Returns the members of the layout that nodes read by and of the newest layout, in order of id. A node that is in
-    /// both is returned once, as the newest layout describes it.
+    /// Returns the members of the read layout and of the newest layout, sorted by id. A node that is in both appears once, as the newest
+    /// layout describes it.
     pub(crate) fn members(&self) -> Vec<Member> {
         let ring = self.ring();
         let both = ring.reads.members().iter().chain(ring.newest.members());

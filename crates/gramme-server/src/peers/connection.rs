@@ -1,5 +1,5 @@
-//! Sends and receives frames on one connection, after its handshake. Messages that are queued while the writer is busy,
-//! or before its task runs, leave in one write.
+//! Sends and receives frames on one peer connection, after the handshake. Messages that are queued while the writer is busy, or before its
+//! task runs, are sent in one write.
 
 use super::Peers;
 use super::meet::MeetError;
@@ -60,8 +60,7 @@ impl Connection {
         }
     }
 
-    /// Queues a message. Returns `false` if there is no room, the connection has ended, or the peer would misread the
-    /// message.
+    /// Queues a message. Returns `false` if the queue is full, the connection has closed, or the peer would misread the message.
     pub(super) fn queue(&self, message: &Message) -> bool {
         if message.body.wants() & !self.features != 0 {
             return false;
@@ -70,15 +69,14 @@ impl Connection {
         self.put(PEER_QUEUE_MESSAGES_MAX, self.queue_bytes_max, |queued| peer::queue(message, queued))
     }
 
-    /// Queues a frame about channels. Returns `false` if too much waits already, the connection has ended, or the peer
-    /// would skip the frame.
+    /// Queues a pub/sub frame. Returns `false` if the queue is too long, the connection has closed, or the peer would skip the frame.
     pub(super) fn tell(&self, frame: &PubSub) -> bool {
         let bytes_max = PUBSUB_QUEUE_BYTES_MAX.min(self.queue_bytes_max / 2);
         self.features & frame.wants() == frame.wants()
             && self.put(PUBSUB_QUEUE_FRAMES_MAX, bytes_max, |queued| frame.queue(queued))
     }
 
-    /// Queues a frame unless so many frames or bytes wait.
+    /// Queues a frame, unless the queue has reached `frames_max` or `bytes_max`.
     fn put(
         &self,
         frames_max: usize,
@@ -164,8 +162,8 @@ impl Connection {
         true
     }
 
-    /// Lets more messages join the next write, which costs both nodes more than several messages do. Under load the shard first serves
-    /// the requests that have arrived meanwhile. It never waits for any.
+    /// Lets more messages join the next write, since a write costs both nodes more than several messages do. Under load, the shard first
+    /// serves the requests that have already arrived. It never waits for new ones.
     async fn gather(&self) {
         self.run_ready_tasks().await;
         for _ in 0..POLLS_MAX {
@@ -185,7 +183,7 @@ impl Connection {
         }
     }
 
-    /// Lets the tasks that are ready go first, a few times, as long as they queue more messages.
+    /// Yields to the ready tasks a few times, as long as they queue more messages.
     async fn run_ready_tasks(&self) {
         let (mut turns, mut seen) = (0, 0);
         poll_fn(|cx| {
@@ -201,8 +199,8 @@ impl Connection {
     }
 }
 
-/// Whether a message leaves without waiting for others. Those of rounds are batches already. And if the executor of a transaction stored
-/// its own changes before its commit had left, no other node could complete the transaction after a crash.
+/// Whether a message is sent without waiting for others. The messages of rounds are already batches. Also, if a transaction's executor
+/// stored its own changes before its commit message was sent, no other node could complete the transaction after a crash.
 fn is_urgent(body: &Body) -> bool {
     matches!(
         body,
@@ -227,12 +225,11 @@ pub(super) async fn write_for_ever(connection: Rc<Connection>, mut writer: impl 
         }
         connection.in_write.set(0);
     }
-    // If the peer is still there, it sees a regular end of the connection and not a reset.
+    // If the peer is still there, it sees a clean close rather than a reset.
     let _ = writer.shutdown().await;
 }
 
-/// Reads messages and hands each to the shard that owns its partition, until the peer hangs up (`Ok`) or the stream
-/// breaks.
+/// Reads messages and routes each to the shard that owns its partition, until the peer disconnects (`Ok`) or the stream fails.
 pub(super) async fn read_to_end(
     peers: &Peers,
     connection: &Connection,
@@ -280,9 +277,9 @@ fn hand_on(peers: &Peers, connection: &Connection, message: Message, elsewhere: 
     }
 }
 
-/// How often a writer lets the tasks that are ready go first.
+/// How many times a writer yields to ready tasks.
 const TURNS_MAX: usize = 3;
-/// How often a writer has the sockets polled for more requests.
+/// How many times a writer lets the runtime poll the sockets for more requests.
 const POLLS_MAX: usize = 2;
 const READ_BYTES: usize = 16 << 10;
 /// If the buffer has less free space than this, the reader takes a new buffer, so that one read can return many bytes.
@@ -306,7 +303,7 @@ mod tests {
         }
     }
 
-    /// Polls as often as a writer lets others go first, and once more.
+    /// Polls as many times as a writer can yield, plus once more.
     fn after_all_turns<T>(work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         (0..(POLLS_MAX + 1) * (TURNS_MAX + 1)).find_map(|_| work.as_mut().now_or_never())

@@ -1,8 +1,7 @@
-//! Elements on their way to a client that has waited for them, as with BLPOP. If the node dies after it has taken them out of the
-//! collection and before the client has the answer, nobody would ever get them. So the node first tells another one what it
-//! takes. That one puts the elements back unless it hears in time that the client has them.
+//! Protects the elements that a blocking pop such as BLPOP is delivering. If a node died after popping them but before its client had the
+//! reply, they would be lost. So the node first sends a copy to another node, which puts them back unless delivery is confirmed in time.
 //!
-//! If the client has them and the other node does not hear it, they come twice. No element is lost if one node fails.
+//! If the client has them but the confirmation is lost, they are delivered twice. No element is lost if one node fails.
 
 use super::Links;
 use crate::os::random;
@@ -31,10 +30,10 @@ fn detached(taken: Taken) -> Taken {
     Taken { key: taken.key.detached(), elements, ..taken }
 }
 
-/// What a shard has taken for its clients, and what it looks after for other nodes.
+/// A shard's own deliveries, and the copies that it keeps for other nodes.
 pub(super) struct Deliveries {
     links: Rc<Links>,
-    /// The number of the last own delivery. The first is random, because others may still look after those of an earlier life.
+    /// The number of this shard's last delivery. It starts at random, because other nodes may still hold deliveries from before a restart.
     last: Cell<u64>,
     kept: RefCell<BTreeMap<(NodeId, u64), Kept>>,
     kept_bytes: Cell<usize>,
@@ -47,17 +46,17 @@ struct Kept {
     waits: AbortHandle,
 }
 
-/// A delivery of this node. If it is dropped before [`Delivery::end`], the elements come back.
+/// One of this node's deliveries. If it is dropped before [`Delivery::end`], the elements are put back.
 #[must_use]
 pub(crate) struct Delivery {
     links: Rc<Links>,
-    /// The node that looks after the elements.
+    /// The node that keeps a copy of the elements.
     keeper: NodeId,
     number: u64,
 }
 
 impl Delivery {
-    /// Notes that the client has the elements, or that they are still in their collection.
+    /// Confirms that the client has the elements, or that they are still in their collection.
     pub(crate) fn end(self) {
         self.links.tell(self.keeper, &PubSub::Delivered { number: self.number });
     }
@@ -70,7 +69,7 @@ impl Deliveries {
         Rc::new(Deliveries { links, last, kept, kept_bytes, overdue })
     }
 
-    /// Has another node look after elements that this one is about to take. Returns `None` if no other node can.
+    /// Sends another node a copy of the elements that this one is about to pop. Returns `None` if no other node is available.
     pub(super) fn begin(&self, taken: Taken) -> Option<Delivery> {
         let number = self.last.get().wrapping_add(1);
         self.last.set(number);
@@ -79,7 +78,7 @@ impl Deliveries {
         Some(Delivery { links: self.links.clone(), keeper, number })
     }
 
-    /// Looks after the elements of another node's delivery.
+    /// Keeps the elements of another node's delivery until it is confirmed or overdue.
     pub(super) fn keep(self: &Rc<Self>, from: NodeId, number: u64, taken: Taken) {
         let bytes = bytes_of(&taken);
         if self.kept_bytes.get() + bytes > DELIVERIES_BYTES_MAX {
@@ -89,7 +88,7 @@ impl Deliveries {
         let waits = spawn_local(async move {
             sleep(Duration::from_millis(DELIVERY_MS)).await;
             deliveries.forget(from, number);
-            // Ignores an error: the node stops.
+            // An error means that the node is stopping.
             let _ = deliveries.overdue.send(taken);
         });
         self.kept_bytes.set(self.kept_bytes.get() + bytes);
@@ -97,7 +96,7 @@ impl Deliveries {
         self.kept.borrow_mut().insert((from, number), kept);
     }
 
-    /// Notes that a delivery has ended.
+    /// Records that a delivery has been confirmed.
     pub(super) fn end(&self, from: NodeId, number: u64) {
         if let Some(waits) = self.forget(from, number) {
             waits.abort();

@@ -1,8 +1,8 @@
-//! Calls other nodes. A shard calls every peer of the ring, at its latest known address, for as long as the node is a
-//! peer. While no peer of the ring is connected, it calls the seeds: all peers may have moved while this node was away,
-//! and a node that asks to join may have an outdated cluster file.
+//! Dials other nodes. Each shard dials every peer in the ring at its latest known address, for as long as it is a peer. While some peer is
+//! not connected, the seeds are dialled too: all peers may have moved while this node was down, and a joining node may have an outdated
+//! cluster file.
 //!
-//! Only shard 0 calls seeds, since this node learns nothing from them but the peers and their addresses.
+//! Only shard 0 dials seeds, since they serve only to discover the peers and their addresses.
 
 use super::meet::{self, MeetError};
 use super::{Absence, MEET_TIME, Peers, prepare};
@@ -17,17 +17,17 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// The node that a call expects to answer.
+/// The node that is expected at a dialled address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Whom {
-    /// Only this node may answer.
+    /// Only this node is accepted.
     Node(NodeId),
-    /// Any node of the cluster may answer.
+    /// Any node of the cluster is accepted.
     Anyone,
 }
 
 impl Peers {
-    /// Keeps a connection to every peer of the ring for ever, also when the ring changes.
+    /// Maintains a connection to every peer, following changes to the ring. Runs forever.
     pub(crate) async fn dial_for_ever(self: Rc<Self>) {
         if self.shard == 0 {
             for seed in self.cluster.seeds.clone() {
@@ -41,7 +41,7 @@ impl Peers {
         }
     }
 
-    /// Calls new peers, and disconnects nodes that are no longer peers.
+    /// Dials new peers, and disconnects nodes that are no longer peers.
     fn follow(self: &Rc<Self>, ring: &Ring) {
         let before = self.bells.take();
         let mut bells = BTreeMap::new();
@@ -61,8 +61,8 @@ impl Peers {
         self.bells.replace(bells);
     }
 
-    /// Keeps a connection to a peer until the node is no longer a peer. If the node becomes a peer again, it gets a new
-    /// bell and a new task. This task then ends, because its own bell is no longer in use.
+    /// Maintains a connection to a node for as long as it is a peer. If it later becomes a peer again, it gets a new `wakeup` and a new
+    /// task. This task then exits, because its own `wakeup` is no longer registered.
     async fn keep_in_touch(self: Rc<Self>, node: NodeId, bell: Rc<Notify>) {
         let mut pause = PAUSE_MIN;
         loop {
@@ -92,8 +92,8 @@ impl Peers {
         }
     }
 
-    /// Calls a peer at the address that it tells. If nobody answers there, calls it at the seed where it was met: it may
-    /// have moved, and not know that it must say so.
+    /// Dials the peer's advertised address. If that fails, tries the seed address at which it was last reached: it may have moved without
+    /// advertising the new address.
     async fn call(self: &Rc<Self>, node: NodeId, told: &str) -> Result<(), MeetError> {
         let dialed = self.dial(told, Whom::Node(node)).await;
         match self.cluster.roster.seed_of(node) {
@@ -102,7 +102,7 @@ impl Peers {
         }
     }
 
-    /// Calls a seed while some peer of the ring is not connected. Stops if the seed turns out to be this node.
+    /// Dials a seed while some peer is not connected. Stops if the seed turns out to be this node.
     async fn call_seed_for_ever(self: Rc<Self>, seed: String) {
         let mut pause = PAUSE_MIN;
         loop {
@@ -160,9 +160,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Returns whether this node still wants the connection to the node that answered: the ring may have changed during
-    /// the handshake. The connection to a seed stays even if there is another one by now, since the seed may have sent on it
-    /// already.
+    /// Returns whether this node still wants the connection, since the ring may have changed during the handshake. A connection to a seed
+    /// is kept even if there is another by now, because the seed may already have sent on it.
     fn still_wants(&self, whom: Whom, address: &str, met: NodeId) -> bool {
         match whom {
             Whom::Node(node) => self.bells.borrow().contains_key(&node),
@@ -174,8 +173,8 @@ impl Peers {
     }
 }
 
-/// Opens a connection to `host:port`. The error tells a name that cannot be looked up from an address where nobody
-/// answers: resolvers say the first in many ways, and some never answer.
+/// Opens a connection to `host:port`. The lookup is a separate step so that the error distinguishes a DNS failure from an unreachable
+/// address: resolvers report failures in many ways, and some never respond.
 async fn connect(address: &str) -> Result<TcpStream, MeetError> {
     let found = timeout(LOOKUP_TIME, lookup_host(address)).await;
     let found = found.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no resolver answers")));
@@ -183,14 +182,13 @@ async fn connect(address: &str) -> Result<TcpStream, MeetError> {
     Ok(timeout(CONNECT_TIME, TcpStream::connect(&found[..])).await.map_err(|_| MeetError::Late)??)
 }
 
-/// Returns a random delay, so that shards that lost a peer at the same moment do not all call it again at the same
-/// moment.
+/// Returns a random delay, so that shards that lost a peer at the same time do not all redial at once.
 fn jitter() -> Duration {
     Duration::from_millis(crate::os::random::word() % PAUSE_MIN.as_millis() as u64)
 }
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Resolvers ask a second server after five seconds.
+/// Resolvers try a second server after five seconds.
 const LOOKUP_TIME: Duration = Duration::from_secs(6);
 const CONNECT_TIME: Duration = Duration::from_secs(1);

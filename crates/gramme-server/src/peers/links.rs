@@ -19,7 +19,7 @@ pub(crate) struct Links {
     inbox: Rc<Inbox>,
     /// The connections of each peer, the best first. No list is empty.
     standing: RefCell<BTreeMap<NodeId, Vec<Rc<Connection>>>>,
-    /// The names for the log, which tells when a peer connects or disconnects. Only one shard of a process has them.
+    /// Provides the node names for logging connects and disconnects. Only one shard per process has it.
     names: Option<Arc<ClusterState>>,
     queue_bytes_max: Cell<usize>,
 }
@@ -40,8 +40,8 @@ impl Links {
         self.queue_bytes_max.set(bytes_max);
     }
 
-    /// Queues a message. Returns `false` if there is no connection or no room, or if the peer runs a release that would
-    /// misread the message.
+    /// Queues a message. Returns `false` if there is no connection, its queue is full, or the peer runs a release that would misread the
+    /// message.
     pub(crate) fn send(&self, to: NodeId, message: &Message) -> bool {
         match self.standing.borrow().get(&to).and_then(|connections| connections.first()) {
             Some(connection) => connection.queue(message),
@@ -49,20 +49,20 @@ impl Links {
         }
     }
 
-    /// Queues a frame about channels for all peers. Returns those to which it leaves.
+    /// Queues a pub/sub frame for all peers. Returns those for which it was queued.
     pub(super) fn tell_all(&self, frame: &PubSub) -> BTreeSet<NodeId> {
         let standing = self.standing.borrow();
         let best = standing.iter().filter_map(|(peer, connections)| Some((*peer, connections.first()?)));
         best.filter(|(_, connection)| connection.tell(frame)).map(|(peer, _)| peer).collect()
     }
 
-    /// Queues a frame for one peer. Returns whether it leaves.
+    /// Queues a pub/sub frame for one peer. Returns whether it was queued.
     pub(super) fn tell(&self, peer: NodeId, frame: &PubSub) -> bool {
         let standing = self.standing.borrow();
         standing.get(&peer).and_then(|of_peer| of_peer.first()).is_some_and(|best| best.tell(frame))
     }
 
-    /// Queues a frame for one peer, in turn another one. Returns the peer, or `None` if the frame leaves to nobody.
+    /// Queues a pub/sub frame for one peer, chosen round-robin. Returns that peer, or `None` if no queue accepted the frame.
     pub(super) fn tell_one(&self, turn: u64, frame: &PubSub) -> Option<NodeId> {
         let peers: Vec<NodeId> = self.standing.borrow().keys().copied().collect();
         let first = (turn % peers.len().max(1) as u64) as usize;
@@ -83,7 +83,7 @@ impl Links {
         of_peer.insert(at, connection.clone());
         if of_peer.len() == 1 {
             if let Some(names) = &self.names {
-                // A node that has moved may have called before it tells its new address.
+                // A node that has moved may connect before it advertises its new address.
                 tracing::info!(%peer, "{} is connected", names.name_of(peer));
             }
             self.inbox.push(Event::PeerUp(peer));
@@ -106,7 +106,7 @@ impl Links {
         }
     }
 
-    /// Ends all connections to a node that is no longer a peer.
+    /// Closes all connections to a node that is no longer a peer.
     pub(super) fn sever(&self, peer: NodeId) {
         for connection in self.standing.borrow().get(&peer).into_iter().flatten() {
             connection.sever();
@@ -136,7 +136,7 @@ mod tests {
     use gramme_core::gossip::{Difference, Entry, Name};
     use gramme_wire::{PeerRequest, Reconcile};
 
-    /// The entries of a newer level go only to nodes that know this level.
+    /// Entries of a newer format level go only to nodes that support it.
     #[test]
     fn a_peer_is_sent_nothing_that_it_cannot_read() {
         let links = Links::new(Rc::new(Inbox::default()), None);
