@@ -17,7 +17,7 @@ pub(crate) struct Signal {
 struct Waiting {
     /// The wakers, in the order in which their tasks registered. They are woken in the same order.
     wakers: Vec<Waker>,
-    /// The addresses of the tasks in `wakers`, once there are too many wakers to look through.
+    /// The addresses of the tasks in `wakers`, once there are too many for a linear search.
     known: BTreeSet<usize>,
 }
 
@@ -28,7 +28,7 @@ impl Signal {
         for waker in wakers.drain(..) {
             waker.wake();
         }
-        // The next tasks that wait use the same memory.
+        // Reuses the allocation for the next waiters.
         let mut waiting = self.waiting.borrow_mut();
         if waiting.wakers.is_empty() && wakers.capacity() <= FEW {
             waiting.wakers = wakers;
@@ -53,7 +53,7 @@ impl Signal {
         wakers.push(cx.waker().clone());
     }
 
-    /// Calls `look` at once and after every notification, and resolves with the first `Some` that it returns.
+    /// Calls `check` immediately and after every notification, and resolves with the first `Some` that it returns.
     pub(crate) fn wait_for<'a, T>(
         &'a self,
         mut look: impl FnMut() -> Option<T> + 'a,
@@ -82,7 +82,7 @@ impl Signal {
     }
 }
 
-/// With at most this many wakers, [`Signal::register`] looks through the whole list.
+/// Up to this many wakers, [`Signal::register`] uses a linear search.
 const FEW: usize = 16;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Starts the work of a shard, and limits how much of it is under way.
+//! Spawns a shard's tasks, and counts and limits the work in flight.
 
 use crate::env::Mono;
 use crate::peers::Came;
@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 impl Node {
-    /// Calls `look` at once and after every notification of `signal`, until it returns `Some`. Returns `None` if the
-    /// time `until` comes first.
+    /// Calls `check` immediately and after every notification of `signal`, until it returns `Some`. Returns `None` if the time `until`
+    /// comes first.
     pub(crate) async fn until<T>(
         &self,
         until: Mono,
@@ -24,7 +24,7 @@ impl Node {
         signal.wait_or(self.0.env.sleep_until(until), look).await
     }
 
-    /// Refuses a request if the node is stopping, is not a member, or has as many operations under way as it may.
+    /// Refuses a request if the node is stopping, is not a member, or has reached its limit of operations in flight.
     pub(crate) fn admit(&self) -> Result<(), Reason> {
         if self.is_leaving() {
             return Err(Reason::Unsuitable);
@@ -41,7 +41,7 @@ impl Node {
         self.0.draining.get() || self.0.shunned.get() || !self.0.live.borrow().members().contains(&self.id())
     }
 
-    /// Counts a client's operation that has been answered, and how long it took.
+    /// Records a completed client operation and its latency.
     pub(crate) fn coordinated(&self, operation: Operation, took: Duration, ok: bool) {
         if operation != Operation::List {
             self.0.admission.foreground_took(took);
@@ -58,14 +58,13 @@ impl Node {
         }
     }
 
-    /// Refuses new calls; resolves once those in flight have been answered.
+    /// Refuses new calls, and resolves once those in flight have completed.
     pub(crate) async fn finish_calls(&self) {
         self.0.draining.set(true);
         self.0.idle.wait_for(|| (self.0.in_flight.get() == 0).then_some(())).await;
     }
 
-    /// Sleeps for about `ms` milliseconds. The random part keeps nodes that were started together from working at the
-    /// same moments.
+    /// Sleeps for about `ms` milliseconds. The jitter keeps nodes that started together from working in lockstep.
     pub(crate) async fn rest(&self, ms: u64) {
         let (env, ms) = (&self.0.env, ms - ms / 4 + self.0.env.random() % (ms / 2));
         env.sleep_until(env.now() + Duration::from_millis(ms)).await;
@@ -93,13 +92,13 @@ impl Node {
         answered.await.unwrap_or_else(|_| Err(Failure::not_applied(Reason::Unavailable)))
     }
 
-    /// Whether a write may have waited while the event loop stood still.
+    /// Whether a write may have been queued while the event loop was frozen.
     pub(crate) fn may_have_waited(&self, came: Came) -> bool {
         self.beat();
         self.0.pulse.borrow().refuses(came, self.0.env.now())
     }
 
-    /// Admits a task that continues after the client has its answer; `None` if too many such tasks run already.
+    /// Admits a task that continues after the client has its response; `None` if there are too many already.
     pub(crate) fn linger(&self) -> Option<Late> {
         let late = &self.0.late;
         (late.get() < IN_FLIGHT_MAX).then(|| {
@@ -108,7 +107,7 @@ impl Node {
         })
     }
 
-    /// Counts a request as under way for as long as the caller keeps the result.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(crate) fn under_way(&self) -> UnderWay {
         self.enter();
         UnderWay(self.clone())
@@ -126,7 +125,7 @@ impl Node {
     }
 }
 
-/// Counts a request as under way until it is dropped.
+/// Counts a request as in flight until it is dropped.
 pub(crate) struct UnderWay(Node);
 
 impl Drop for UnderWay {
@@ -135,8 +134,7 @@ impl Drop for UnderWay {
     }
 }
 
-/// Held by a task that continues after the client has its answer, and dropped when the task ends. So the shard can
-/// count these tasks.
+/// Counts a task that continues after the client has its response, until it is dropped.
 pub(crate) struct Late(Node);
 
 impl Drop for Late {
@@ -145,7 +143,7 @@ impl Drop for Late {
     }
 }
 
-/// Runs work at once. If the work has to wait, the rest of it runs in a task of its own.
+/// Starts work inline, and moves it to its own task only if it has to wait.
 pub(crate) fn now_or_later(node: &Node, name: &'static str, work: impl AsyncFnOnce(Node) + 'static) {
     let server = node.clone();
     let mut work = Box::pin(async move { work(server).await });

@@ -1,5 +1,5 @@
-//! Asks the peers for their clocks, and holds writes back while this node may have the time wrong.
-//! [`crate::clocks`] computes cluster time from the answers.
+//! Asks the peers for their clocks, and delays writes while this node's time may be wrong. [`crate::clocks`] computes cluster time from the
+//! replies.
 
 use super::Node;
 use crate::env::Mono;
@@ -18,7 +18,7 @@ impl Node {
         now.max(Stamp(before.0.saturating_add(1)))
     }
 
-    /// Computes cluster time anew at each call, and asks every peer for its clock once a second.
+    /// Recomputes cluster time, and asks every peer for its clock once a second.
     pub(crate) fn keep_time(&self) {
         let inner = &self.0;
         let now = inner.env.now();
@@ -56,8 +56,7 @@ impl Node {
         }
     }
 
-    /// Compares the sender's time, which every message carries, with this node's clock. This shows whether the node
-    /// stood still.
+    /// Compares the send time, which every message carries, with this node's clock, to detect whether this node was paused.
     pub(crate) fn heard_time(&self, from: NodeId, connection: u64, message: &Message) {
         let inner = &self.0;
         let now = inner.env.now();
@@ -87,10 +86,9 @@ impl Node {
         self.0.env.clocks().settle(&others, self.0.env.wall_ms(), self.0.env.now());
     }
 
-    /// Holds a write back for a moment if this node may have stood still without a gap on any clock of its own,
-    /// or has never heard the time of some peer. In the first case it waits until one peer has answered a
-    /// question that it asks now; in the second, until every peer has answered one. If no peer is in reach, the
-    /// write goes on at once.
+    /// Delays a write briefly if this node may have been paused without any of its own clocks showing a gap, or has never heard some peer's
+    /// time. In the first case it waits for one peer to reply to a new request; in the second, until every peer has replied at least once.
+    /// Returns immediately if no peer is reachable.
     pub(crate) async fn be_certain_of_time(&self, deadline: Mono) {
         let env = &self.0.env;
         let came = env.now();
@@ -115,13 +113,13 @@ impl Node {
         self.until(until, &self.0.told, is_certain).await;
     }
 
-    /// Whether [`Node::be_certain_of_time`] would not wait.
+    /// Whether [`Node::confirm_time`] would return immediately.
     pub(crate) fn is_certain_of_time(&self, now: Mono) -> bool {
         let (all_quiet, all_heard) = self.heard_of_peers(now);
         all_heard && (!all_quiet || !self.peers().any(|peer| self.is_in_reach(peer)))
     }
 
-    /// Whether nothing has come lately from any peer in reach, and whether all of them have ever told their time.
+    /// Returns whether all reachable peers have been quiet lately, and whether all of them have ever reported their time.
     fn heard_of_peers(&self, now: Mono) -> (bool, bool) {
         let quiet =
             |peer: NodeId| self.0.detector.borrow().quiet_for(peer, now) >= Duration::from_millis(FREEZE_MS);

@@ -1,4 +1,4 @@
-//! What shard 0 knows of every node of the cluster, and what this node publishes about itself.
+//! Shard 0's gossip state: what it knows about every node, and what this node publishes about itself.
 
 use crate::env::Env;
 use crate::probe::Probe;
@@ -28,9 +28,9 @@ pub(crate) struct ClusterGossip {
     waiting: RefCell<Vec<(Name, Entry)>>,
     waiting_bytes: Cell<usize>,
     arrival: Signal,
-    /// What this node says of itself.
+    /// What this node publishes about itself.
     fact: RefCell<NodeFact>,
-    /// A random number that tells this process from all others that run or ran under this node's id.
+    /// A random number that distinguishes this process from all others that run or ran under this node's id.
     pub(crate) boot: u64,
     /// The latest stamp of an entry that another process has published under this node's id, if it is later than this
     /// process's own.
@@ -38,12 +38,12 @@ pub(crate) struct ClusterGossip {
     /// This node's progress as others know it, if that is later than what this process has reported. The node may
     /// have lost its own report with its disk.
     pub(crate) progress_outdone: Cell<Option<(Stamp, Progress)>>,
-    /// Connected peers whose gossip has once been the same as this node's.
+    /// Connected peers whose gossip has matched this node's at some point.
     pub(crate) agreeing: RefCell<BTreeSet<NodeId>>,
 }
 
 impl ClusterGossip {
-    /// Takes the stored gossip, and adds this node's new entry about itself.
+    /// Starts from the stored gossip, and adds this node's new entry about itself.
     pub(crate) fn open(
         env: &Env,
         options: &Options,
@@ -78,7 +78,7 @@ impl ClusterGossip {
         Ok(ClusterGossip { known, fact, boot, ..ClusterGossip::default() })
     }
 
-    /// What this node says of itself.
+    /// What this node publishes about itself.
     pub(crate) fn fact(&self) -> NodeFact {
         self.fact.borrow().clone()
     }
@@ -109,8 +109,7 @@ impl ClusterGossip {
         self.known.borrow()
     }
 
-    /// Reports how far this node has come with the ring change, unless the same report is stored or waits to be
-    /// stored.
+    /// Publishes this node's progress in the ring change, unless the same report is already stored or queued.
     pub(crate) fn say_progress(&self, me: NodeId, progress: Progress, now: Stamp) {
         let name = Name::Progress(me);
         let stamp = self.known.borrow().stamp_over(&name, now);
@@ -122,7 +121,7 @@ impl ClusterGossip {
         }
     }
 
-    /// Puts an entry in the queue of the task that stores it. Returns whether there was room.
+    /// Queues an entry for the task that stores it. Returns `false` if the queue is full.
     pub(crate) fn keep(&self, name: Name, entry: Entry) -> bool {
         let bytes = self.waiting_bytes.get() + entry_bytes(&name, &entry);
         let mut waiting = self.waiting.borrow_mut();
@@ -149,8 +148,8 @@ impl ClusterGossip {
         *self.known.borrow_mut() = known;
     }
 
-    /// Takes an entry about this node that a peer knows, and that is later than the node's own. If an earlier process
-    /// had another data directory, its word on how old the node is counts.
+    /// Handles a peer's entry about this node that is newer than the node's own. If it comes from an earlier data directory, its record of
+    /// which release created the node takes precedence.
     pub(crate) fn outdone_by(&self, entry: &Entry) {
         if let Ok(before) = NodeFact::read(entry) {
             self.fact.borrow_mut().features &= before.features | !made_with(LEVEL);
@@ -193,8 +192,8 @@ impl ClusterGossip {
         }
     }
 
-    /// Whether to believe an entry: this node can read it, and it is not stamped far ahead of the time, or of the
-    /// known entry if that is later. So nodes still believe a node whose clock was far ahead and has been corrected.
+    /// Whether to accept an entry: it is readable, and not stamped far ahead of the current time, or of the known entry if that is later.
+    /// The latter lets a node be heard again after its clock was far ahead and has been corrected.
     pub(crate) fn is_believable(&self, name: &Name, entry: &Entry, wall_ms: u64) -> bool {
         let before = self.known.borrow().get(name).map_or(0, |known| known.stamp.ms());
         let reads = match name {
@@ -214,8 +213,8 @@ impl ClusterGossip {
     }
 }
 
-/// Returns what this node says of itself. `known` is the gossip in its data directory: without an entry about this
-/// node, the directory is new.
+/// Returns what this node publishes about itself. `known` is the gossip in its data directory, which is new if it has no entry about this
+/// node.
 fn fact_of(options: &Options, known: &Gossip) -> NodeFact {
     let mut fact = options.fact.clone();
     let before = known.get(&Name::Node(options.id)).and_then(|entry| NodeFact::read(entry).ok());
@@ -228,7 +227,7 @@ pub(crate) fn row(name: &Name, entry: &Entry) -> (bytes::Bytes, bytes::Bytes) {
     (rows::node_row(KIND_CLUSTER, &name_bytes(name)), encode_known(name, entry))
 }
 
-/// Whether an entry of gossip holds exactly one staged change, and has the name that belongs to this change.
+/// Whether a gossip entry holds exactly one staged change, under the right name.
 fn is_sound(name: &Name, entry: &Entry) -> bool {
     let Name::Staged(key) = name else { return false };
     let Ok(one) = Staged::decode(&entry.bytes) else { return false };

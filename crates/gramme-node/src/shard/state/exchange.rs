@@ -1,4 +1,4 @@
-//! What a shard knows of its comparisons with other homes, and of the pull sessions that it asks for and serves.
+//! A shard's anti-entropy state: its comparisons with other homes, and its incoming and outgoing pull sessions.
 
 use crate::env::Mono;
 use crate::replica::{Keeping, Replica};
@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What a shard knows of its comparisons and pull sessions with other homes.
+/// A shard's comparisons and pull sessions with other homes.
 #[derive(Default)]
 pub(crate) struct Exchange {
-    /// The last comparison that this shard has asked of each peer.
+    /// The last comparison requested from each peer.
     rounds: RefCell<BTreeMap<NodeId, Round>>,
     /// What this shard lacked when it last compared a partition with a peer.
     pub(crate) behind: RefCell<BTreeMap<(PartitionId, NodeId), Behind>>,
@@ -22,11 +22,11 @@ pub(crate) struct Exchange {
     wanted: RefCell<VecDeque<(PartitionId, NodeId)>>,
     /// The sessions in which this shard is pulling.
     pub(crate) asking: RefCell<BTreeSet<(PartitionId, NodeId, PullOf)>>,
-    /// Sessions that have just failed while a home is being filled. This shard asks for them again in a moment.
+    /// Sessions of a filling home that have just failed, and will be retried shortly.
     pub(crate) resting: RefCell<BTreeSet<(PartitionId, NodeId)>>,
-    /// When a session of a partition last brought records for which the memory was too full.
+    /// When a partition's pulled records were last refused for lack of memory.
     pub(crate) out_of_memory_at: RefCell<BTreeMap<PartitionId, Mono>>,
-    /// The sessions that this shard serves, by number, and when each expires unless its asker requests another page.
+    /// The sessions that this shard serves, by number, and when each expires unless its receiver requests another page.
     serving: RefCell<BTreeMap<u64, (Rc<Session>, Mono)>>,
     remembered_at: Cell<Mono>,
     /// Peers that last reported no complete copy of a partition that they share with this node.
@@ -47,8 +47,7 @@ impl Exchange {
         self.incomplete.borrow_mut().remove(&peer);
     }
 
-    /// Whether it is time to store again what the other homes have reported. If so, the wait for the next time
-    /// begins.
+    /// Whether the other homes' reports are due to be saved again. If so, restarts the timer.
     pub(crate) fn is_time_to_remember(&self, now: Mono) -> bool {
         let is_time = now.since(self.remembered_at.get()) >= Duration::from_millis(REMEMBER_MS);
         if is_time {
@@ -57,17 +56,16 @@ impl Exchange {
         is_time
     }
 
-    /// Notes that this shard has asked a peer to compare, and what it told the peer. `first` says that the peer
-    /// has just connected.
+    /// Records that digests were sent to a peer, and the state that they stood for. `first` means that the peer has just connected.
     pub(crate) fn asked(&self, peer: NodeId, correlation: u64, first: bool, told: Told) {
         let mut rounds = self.rounds.borrow_mut();
-        // If the peer has not yet answered the first round, this round replaces it and counts as the first.
+        // If the peer has not yet replied to the first round, this round replaces it and counts as the first.
         let first = first || rounds.get(&peer).is_some_and(|round| round.first);
         rounds.insert(peer, Round { correlation, first, told });
     }
 
-    /// Returns whether this answer is to the first round since the peer connected, and what this shard had told it of
-    /// the partitions that it has now compared. `None` if the peer has answered an older round.
+    /// Matches a reply to its round. Returns whether that was the first since the peer connected, and the state that was sent for the
+    /// compared partitions. `None` if the reply is to an older round.
     pub(crate) fn answered(
         &self,
         peer: NodeId,
@@ -80,7 +78,7 @@ impl Exchange {
         Some((round.first, compared.iter().filter_map(told).collect()))
     }
 
-    /// Notes that a peer has answered the first round.
+    /// Records that a peer has replied to the first round.
     pub(crate) fn first_round_ended(&self, peer: NodeId) {
         if let Some(round) = self.rounds.borrow_mut().get_mut(&peer) {
             round.first = false;
@@ -115,7 +113,7 @@ impl Exchange {
         still
     }
 
-    /// Puts a session in the queue, unless it is there, is under way, or has just failed.
+    /// Queues a session, unless it is already queued, is running, or has just failed.
     pub(crate) fn want(&self, partition: PartitionId, peer: NodeId) {
         let asking = self.asking.borrow().contains(&(partition, peer, PullOf::Home));
         if self.resting.borrow().contains(&(partition, peer)) {
@@ -146,7 +144,7 @@ impl Exchange {
         (*until > now && session.asker == asker).then(|| session.clone())
     }
 
-    /// Keeps a session for a while, so that its asker can request the next page.
+    /// Keeps a session for a while, so that its receiver can request the next page.
     pub(crate) fn keep_session(&self, number: u64, session: &Rc<Session>, now: Mono) {
         let until = now + Duration::from_millis(PULL_LEASE_MS);
         self.serving.borrow_mut().insert(number, (session.clone(), until));
@@ -166,7 +164,7 @@ impl Exchange {
         }
     }
 
-    /// Ends the sessions whose askers have requested no page for too long.
+    /// Ends the sessions whose receivers have requested no page for too long.
     pub(crate) fn end_sessions_left_alone(&self, now: Mono) {
         self.serving.borrow_mut().retain(|_, (_, until)| *until > now);
     }
@@ -186,15 +184,15 @@ impl Exchange {
     }
 }
 
-/// A comparison that this shard has asked of one peer.
+/// A comparison requested from one peer.
 pub(crate) struct Round {
     pub(crate) correlation: u64,
-    /// Whether the peer has answered no round since it connected.
+    /// Whether the peer has not replied to any round since it connected.
     pub(crate) first: bool,
     pub(crate) told: Told,
 }
 
-/// What this shard told a peer of each partition: its generation, and up to where it had durably seen everything.
+/// The state behind the digests sent to a peer: for each partition, the generation and the durably seen bases.
 pub(crate) type Told = BTreeMap<PartitionId, (u64, Frontier)>;
 
 /// What a peer had durably seen of a partition, and this node had not, when they last compared.
@@ -204,23 +202,23 @@ pub(crate) struct Behind {
     pub(crate) since: Mono,
 }
 
-/// A pull session, as the node that sends the pages keeps it from one page to the next.
+/// The sender's state of a pull session, kept from one page to the next.
 pub(crate) struct Session {
     pub(crate) asker: NodeId,
     pub(crate) replica: Rc<Replica>,
     pub(crate) _reading: Option<Keeping>,
     pub(crate) partition: PartitionId,
     pub(crate) kind: u8,
-    /// What the asker had seen; `None` if it needs everything.
+    /// What the receiver had seen; `None` if it needs everything.
     pub(crate) seen: Option<Seen>,
-    /// The rows that the asker lacks, if this node can tell without reading all rows.
+    /// The rows that the receiver lacks, if they are known without a full scan.
     pub(crate) rows: Option<BTreeSet<Bytes>>,
     pub(crate) frontier: Frontier,
     pub(crate) generation: Generation,
 }
 
 impl Session {
-    /// Whether a record has anything that the asker lacks.
+    /// Whether a record has anything that the receiver lacks.
     pub(crate) fn wants(&self, record: &Record) -> bool {
         match &self.seen {
             Some(seen) => record.is_news_to(seen),

@@ -1,10 +1,10 @@
-//! What a shard is doing for the event `expired` ([`crate::transact`], `expire`).
+//! The state of a shard's work for the `expired` notification ([`crate::transact`], `expire`).
 
 use std::cell::Cell;
 
 #[derive(Default)]
 pub(crate) struct Expiring {
-    /// Whether the event was wanted at the last look.
+    /// Whether the event was enabled at the last check.
     pub(crate) is_wanted: Cell<bool>,
     /// Whether a task reads timers from the disk.
     pub(crate) is_loading: Cell<bool>,

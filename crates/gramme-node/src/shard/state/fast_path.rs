@@ -1,5 +1,5 @@
-//! The plain requests that a shard has under way ([`crate::coordinate`]), in the order in which they began. Such a request
-//! has no task, timer or queue of its own, only a small state here, which its correlation number finds.
+//! A shard's in-flight requests on the fast path ([`crate::coordinate`]), in the order in which they started. Such a request has no task,
+//! timer or queue of its own, only a small entry here, which is found by its correlation id.
 
 use crate::env::Mono;
 use crate::live::Live;
@@ -15,25 +15,25 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::task::Waker;
 
-/// The plain requests of one shard; see the module.
+/// The fast-path requests of one shard.
 pub(crate) struct Plain {
-    /// The correlation number of the first request in `open`. The others follow without gaps.
+    /// The correlation id of the first request in `open`. The others follow without gaps.
     first: Cell<u64>,
-    /// `None` for a request that is over.
+    /// `None` for a finished request.
     open: RefCell<VecDeque<Option<Open>>>,
-    /// Notified when a request begins and there was none.
+    /// Notified when a request starts while there are no others.
     pub(crate) begun: Signal,
 }
 
-/// One plain request.
+/// One request on the fast path.
 pub(crate) struct Open {
     pub(crate) partition: PartitionId,
-    /// The layout that the request uses. As long as a request holds it, the ring cannot move on.
+    /// The layouts that the request uses. A ring change cannot proceed while a request holds them.
     pub(crate) live: Rc<Live>,
     pub(crate) began: Mono,
     pub(crate) deadline: Mono,
     pub(crate) asked: [Option<Asked>; PEERS_MAX],
-    /// How many peers' answers the client still waits for.
+    /// How many peer replies the client still needs.
     pub(crate) missing: usize,
     /// Whether this node's own copy is durable, or need not be.
     pub(crate) is_own_sure: bool,
@@ -47,16 +47,16 @@ pub(crate) struct Open {
 #[derive(Clone, Copy)]
 pub(crate) struct Asked {
     pub(crate) peer: NodeId,
-    /// Whether the peer has the record: it took the write, or holds what the reader holds.
+    /// Whether the peer has the record: it has stored the write, or holds the same record as the reader.
     pub(crate) has_it: bool,
 }
 
 pub(crate) enum Stage {
-    /// The client waits.
+    /// The client is waiting.
     Waits,
-    /// The client has its answer, or has gone. Some homes may not have taken the write yet.
+    /// The client has its response, or has gone. Some homes may not have stored the write yet.
     Answered,
-    /// The client is about to go on the general way, with the answers that have come and those that will.
+    /// The request is about to continue on the general path, with its past and outstanding replies.
     General(Gather),
 }
 
@@ -88,7 +88,7 @@ impl What {
 }
 
 impl Written {
-    /// The answer for the client, once.
+    /// Builds the client's response. Call this only once.
     pub(crate) fn done(&mut self, coordinator: NodeId, acks: Acks) -> Done {
         self.minted.announcement = None;
         Done {
@@ -105,17 +105,17 @@ impl Written {
 }
 
 impl Open {
-    /// The peers that have not answered.
+    /// The peers that have not replied.
     pub(crate) fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.asked.iter().flatten().filter(|asked| !asked.has_it).map(|asked| asked.peer)
     }
 
-    /// Whether the client can be answered.
+    /// Whether the client's quorum has been reached.
     pub(crate) fn is_enough(&self) -> bool {
         self.missing == 0 && self.is_own_sure
     }
 
-    /// Returns the client's waker, if the client can be answered and has not been woken yet.
+    /// Returns the client's waker, if the quorum has been reached and the client has not been woken yet.
     pub(crate) fn waker_if_enough(&mut self) -> Option<Waker> {
         if self.is_enough() { self.client.take() } else { None }
     }
@@ -128,18 +128,18 @@ impl Open {
 }
 
 impl Plain {
-    /// Starts without requests. Each process counts from a random number, as [`crate::peers::Routes`] does.
+    /// Correlation ids start at a random number in each process, as in [`crate::peers::Routes`].
     pub(crate) fn new(shard: usize, random: u64) -> Plain {
         let first = (shard as u64) << 56 | PLAIN | random >> 10;
         Plain { first: Cell::new(first), open: RefCell::default(), begun: Signal::default() }
     }
 
-    /// Returns how many requests are under way, with those that are over but not the oldest.
+    /// The number of requests in flight, plus the finished ones that are behind an unfinished one.
     pub(crate) fn len(&self) -> usize {
         self.open.borrow().len()
     }
 
-    /// Adds a request, and returns its correlation number.
+    /// Adds a request, and returns its correlation id.
     pub(crate) fn begin(&self, request: Open) -> u64 {
         let mut open = self.open.borrow_mut();
         if open.is_empty() {
@@ -149,7 +149,7 @@ impl Plain {
         self.first.get() + open.len() as u64 - 1
     }
 
-    /// Calls `look` with the request that has this number. `None` if it is over, or no plain request.
+    /// Calls `f` with the request that has this id. `None` if it has finished, or is not on the fast path.
     pub(crate) fn with<T>(&self, number: u64, look: impl FnOnce(&mut Open) -> T) -> Option<T> {
         let mut open = self.open.borrow_mut();
         let request = open.get_mut(self.place_of(number)?)?;
@@ -161,7 +161,7 @@ impl Plain {
         Some(found)
     }
 
-    /// Takes the request that has this number out of the ring.
+    /// Removes and returns the request that has this id.
     pub(crate) fn take(&self, number: u64) -> Option<Open> {
         let mut open = self.open.borrow_mut();
         let taken = open.get_mut(self.place_of(number)?)?.take();
@@ -169,8 +169,7 @@ impl Plain {
         taken
     }
 
-    /// Returns the numbers of the requests for which `is_wanted`, the oldest first. Looks only at those that began at
-    /// `until` or earlier.
+    /// Returns the ids of the requests that match `is_wanted`, oldest first, among those that started no later than `until`.
     pub(crate) fn find(&self, until: Mono, is_wanted: impl Fn(&Open) -> bool) -> Vec<u64> {
         let open = self.open.borrow();
         let numbered = (self.first.get()..).zip(open.iter());
@@ -192,7 +191,7 @@ impl Plain {
     }
 }
 
-/// How many peers a plain request asks at most.
+/// The maximum number of peers that a fast-path request asks.
 pub(crate) const PEERS_MAX: usize = PLAIN_HOMES_MAX - 1;
-/// Tells the correlation numbers of plain requests from others.
+/// Distinguishes the correlation ids of fast-path requests from others.
 const PLAIN: u64 = 1 << 55;

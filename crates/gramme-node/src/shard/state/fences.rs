@@ -13,7 +13,7 @@ use std::rc::Rc;
 #[derive(Default)]
 pub(crate) struct Fences {
     lines: RefCell<BTreeMap<Key, Line>>,
-    /// Notified when a change has left its line.
+    /// Notified when a change has left its queue.
     pub(crate) moved: Signal,
 }
 
@@ -22,7 +22,7 @@ struct Line {
     /// The stamps of the waiting changes. A change that several nodes have sent is here several times.
     waiting: Vec<Stamp>,
     passed: Vec<Passed>,
-    /// The key's lock, from when a change has got it until the last one leaves.
+    /// The key's lock, held from when a change acquires it until the queue is empty.
     lock: Option<LocalLock>,
 }
 
@@ -34,7 +34,7 @@ struct Passed {
     written: Clock,
 }
 
-/// A change in its line. It leaves when this is dropped.
+/// A change's place in its key's queue, which it leaves on drop.
 pub(crate) struct Place {
     fences: Rc<Fences>,
     key: Key,
@@ -61,8 +61,8 @@ impl Place {
         self.with_line(|line| line.lock = Some(lock));
     }
 
-    /// Returns the writes of the earlier changes that this one's round saw, under other dots. If it has read no more than an earlier
-    /// round had, their primary did not store that round's change.
+    /// Returns the writes of the earlier changes that this change's round saw, under other dots. If it has read no more than an earlier
+    /// round had, their primary never stored that round's change.
     pub(crate) fn earlier_writes(&self, read: &Clock) -> Clock {
         let mut all = Clock::default();
         self.with_line(|line| {

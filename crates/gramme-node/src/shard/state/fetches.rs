@@ -1,4 +1,4 @@
-//! The fetches of large collections that a shard has under way, and those that wait for their turn.
+//! Serializes a shard's fetches of large collections, with one queue per key and peer.
 
 use bytes::Bytes;
 use gramme_core::NodeId;

@@ -1,15 +1,15 @@
-//! The holes that a shard has found in the seen clocks of its homes.
+//! Tracks the holes that a shard has found in the seen clocks of its replicas.
 
 use gramme_core::limits::SURVEY_MAX;
 use gramme_core::{Incarnation, NodeId, PartitionId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The holes in all partitions of a shard, and the nodes without whose answer the shard cannot close them.
+/// The holes in all partitions of a shard, and the nodes whose missing replies keep them open.
 #[derive(Debug, Default)]
 pub(crate) struct Holes {
     holes: RefCell<BTreeMap<PartitionId, BTreeMap<Incarnation, Hole>>>,
-    /// The nodes that did not answer when this home last tried to close the holes of a partition.
+    /// The nodes that did not reply when this home last tried to close the holes of a partition.
     waits_for: RefCell<BTreeMap<PartitionId, BTreeSet<NodeId>>>,
 }
 
@@ -32,17 +32,17 @@ impl Holes {
         self.holes.borrow().get(&partition).is_some_and(|holes| holes.values().any(|hole| hole.stays > 0))
     }
 
-    /// Notes which nodes did not answer when this home tried to close the holes of a partition.
+    /// Records which nodes did not reply when this home tried to close the holes of a partition.
     pub(crate) fn led(&self, partition: PartitionId, waits_for: BTreeSet<NodeId>) {
         self.waits_for.borrow_mut().insert(partition, waits_for);
     }
 
-    /// The nodes that did not answer when this home last tried to close the partition's holes.
+    /// The nodes that did not reply when this home last tried to close the partition's holes.
     pub(crate) fn waits_for(&self, partition: PartitionId) -> BTreeSet<NodeId> {
         self.waits_for.borrow().get(&partition).cloned().unwrap_or_default()
     }
 
-    /// Notes the present holes of a partition. Returns those that have been the same for `patience` rounds.
+    /// Records the current holes of a partition. Returns those that have been unchanged for `min_age` rounds.
     pub(crate) fn look(
         &self,
         partition: PartitionId,

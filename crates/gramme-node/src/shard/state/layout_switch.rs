@@ -1,4 +1,4 @@
-//! The layouts to which a shard switches, and how far the switch has come.
+//! A shard's progress in switching to new layouts.
 
 use crate::live::{Live, NewLayouts, SwitchReport};
 use crate::signal::Signal;
@@ -45,7 +45,7 @@ impl LayoutSwitch {
         self.older.borrow_mut().push(Rc::downgrade(live));
     }
 
-    /// Returns how far the shard has come, if that has changed since its last report.
+    /// Returns the shard's progress, if that has changed since its last report.
     pub(crate) fn report(&self, shard: usize, filled: bool, empty: bool) -> Option<SwitchReport> {
         let number = self.reports.get();
         let report = SwitchReport {

@@ -1,4 +1,4 @@
-//! What a shard keeps as a primary: its locks, who waits for them, its terms, and its writes that have not reached W.
+//! A shard's state as a primary: its locks and their waiters, its terms, and its writes that have not reached W.
 
 use crate::env::Mono;
 use crate::live::Live;
@@ -20,23 +20,23 @@ pub(crate) struct Locks {
     offices: RefCell<Vec<Office>>,
     /// Notified when this shard has become the primary of some partitions.
     pub(crate) took_over: Signal,
-    /// How often this shard has stopped serving because another primary may have been in force.
+    /// How often this shard has stepped down because another primary may have been active.
     pub(crate) resignations: Cell<u64>,
-    /// How often this shard has stood still.
+    /// How often this shard has been frozen.
     pub(crate) thaws: Cell<u64>,
 }
 
 /// The locks of one owner at this shard.
 pub(crate) struct Tenure {
-    /// Notified when the owner waits no more.
+    /// Notified when the owner stops waiting.
     pub(crate) granted: Rc<Signal>,
     /// Whether the owner is a single write of this shard, which ends by itself.
     pub(crate) is_local: bool,
     /// When the primary last heard from the executor, or asked it.
     pub(crate) heard_at: Mono,
-    /// From when the owner counts as slow, so that the rounds behind it are divided.
+    /// When the owner starts to count as slow, so that the rounds waiting for it are split.
     pub(crate) slow_from: Mono,
-    /// When the locks end whatever their executor says.
+    /// When the locks expire, regardless of their executor.
     pub(crate) ends_at: Mono,
     /// Whether another primary may have granted the same locks meanwhile.
     pub(crate) is_doubtful: bool,
@@ -48,7 +48,7 @@ pub(crate) struct Tenure {
 #[derive(Clone, Default)]
 pub(crate) struct Office {
     pub(crate) primacy: Primacy,
-    /// When this node started its term, or last gave way to another node's.
+    /// When this node started its term, or last yielded to another node's.
     pub(crate) changed_at: Option<Mono>,
     /// The writes that this node has made as the primary, and that have not reached W.
     pub(crate) writes: usize,
@@ -65,7 +65,7 @@ impl Locks {
         RefMut::map(self.offices.borrow_mut(), |offices| &mut offices[usize::from(partition.0)])
     }
 
-    /// Asks for locks. `tenure` makes the owner's tenure if it has none. Returns the owners to wound.
+    /// Requests locks. `tenure` becomes the owner's tenure if it has none. Returns the owners to wound.
     pub(crate) fn request<'k>(
         &self,
         owner: Owner,
@@ -101,7 +101,7 @@ impl Locks {
         self.tenures.borrow().contains_key(&owner)
     }
 
-    /// Ends all locks and requests of an owner.
+    /// Releases all locks and requests of an owner.
     pub(crate) fn release(&self, owner: Owner) {
         let Some(tenure) = self.tenures.borrow_mut().remove(&owner) else { return };
         let ready = self.table.borrow_mut().release(owner);
@@ -131,7 +131,7 @@ impl Locks {
         served.map(PartitionId).collect()
     }
 
-    /// Called when this shard has stood still, so that other nodes may have gone on without it.
+    /// Called when this shard was frozen, so that other nodes may have continued without it.
     pub(crate) fn thawed(&self) {
         self.thaws.set(self.thaws.get() + 1);
         self.resign();
@@ -162,7 +162,7 @@ impl Drop for Unconfirmed {
     }
 }
 
-/// The lock of a single write of this shard. It ends when it is dropped.
+/// The lock of a single write of this shard, released on drop.
 pub(crate) struct LocalLock(pub(crate) Rc<Locks>, pub(crate) Owner);
 
 impl Drop for LocalLock {

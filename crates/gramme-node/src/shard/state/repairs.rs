@@ -1,4 +1,4 @@
-//! The read repairs that a shard has under way.
+//! Limits a shard's concurrent read repairs, and the rate of its extra reads.
 
 use crate::env::Mono;
 use gramme_core::Key;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 pub(crate) struct Repairs {
     keys: BTreeSet<Key>,
     bytes: usize,
-    /// How many reads that found nothing may ask further homes now, in thousandths.
+    /// A token bucket, in thousandths, for reads that found nothing and want to ask further homes.
     tokens: u64,
     filled_at: Mono,
 }
@@ -33,7 +33,7 @@ impl Repairs {
         }
     }
 
-    /// Whether a read that found nothing may ask further homes after its answer.
+    /// Whether a read that found nothing may ask further homes after its response. Consumes a token if so.
     pub(crate) fn may_look_aside(&mut self, now: Mono) -> bool {
         let micros = u64::try_from(now.since(self.filled_at).as_micros()).unwrap_or(u64::MAX);
         let fresh = micros.saturating_mul(ASIDE_READS_PER_S) / 1000;

@@ -19,11 +19,11 @@ pub(crate) struct RingChange {
     /// The last decree on which this member may have voted before its disk lost what it had promised. `None` while
     /// the member does not know it, or if its disk has lost nothing.
     pub(crate) silent_until: Cell<Option<Decree>>,
-    /// The layouts that shard 0 last told the shards to use.
+    /// The layouts that shard 0 last sent to the shards.
     installed: RefCell<Arc<Live>>,
     epoch: Cell<u64>,
     reports: RefCell<BTreeMap<usize, SwitchReport>>,
-    /// What shard 0 last told the runtime of the ring.
+    /// The ring that shard 0 last passed to the runtime.
     told: RefCell<Option<Arc<Ring>>>,
     /// Notified when this node has learned something new about the ring.
     pub(crate) news: Signal,
@@ -52,8 +52,7 @@ impl RingChange {
         }
     }
 
-    /// Takes a shard's report of how far it has switched to new layouts; `false` if a later report of that shard has
-    /// arrived before.
+    /// Records a shard's progress report. Returns `false` if a later report from that shard has already arrived.
     pub(crate) fn heard(&self, report: SwitchReport) -> bool {
         let mut reports = self.reports.borrow_mut();
         let latest = reports.entry(report.shard).or_default();
@@ -64,15 +63,14 @@ impl RingChange {
         is_news
     }
 
-    /// Whether all shards, `shards` in number, have reported on the layouts that shard 0 sent last, and `has` is true
-    /// of each report.
+    /// Whether all `shards` shards have reported on the latest layouts, and `has` is true of each report.
     pub(crate) fn all_shards(&self, shards: usize, has: fn(&SwitchReport) -> bool) -> bool {
         let reports = self.reports.borrow();
         let now = reports.values().filter(|report| report.epoch == self.epoch.get() && has(report));
         now.count() == shards
     }
 
-    /// The layouts that shard 0 last told the shards to use.
+    /// The layouts that shard 0 last sent to the shards.
     pub(crate) fn installed(&self) -> Arc<Live> {
         self.installed.borrow().clone()
     }
@@ -89,7 +87,7 @@ impl RingChange {
         Some(Arc::new(NewLayouts { epoch, live }))
     }
 
-    /// Returns what shard 0 must tell the runtime; `None` if the runtime knows it already.
+    /// Returns the ring to pass to the runtime, or `None` if it is unchanged.
     pub(crate) fn tell(&self, ring: Ring) -> Option<Arc<Ring>> {
         if self.told.borrow().as_ref().is_some_and(|told| is_same(told, &ring)) {
             return None;

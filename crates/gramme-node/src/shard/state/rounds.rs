@@ -1,4 +1,4 @@
-//! What a shard keeps as a door and as an executor: the runs that wait for their replies or for a round, and the rounds' mail.
+//! A shard's state as a door and as an executor: the runs that wait for their replies or for a round, and the rounds' mailboxes.
 
 use super::fences::Fences;
 use crate::env::Mono;
@@ -19,8 +19,8 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
 pub(crate) struct Rounds {
-    /// The last number that this shard has given to a run, a ticket or a round. The first is random, so that a restarted process
-    /// takes no message for its predecessor as its own.
+    /// The last number assigned to a run, a ticket or a round. It starts at a random value, so that a restarted process does not mistake a
+    /// message to its predecessor for its own.
     last_number: Cell<u64>,
     /// The runs of this shard's clients, by number.
     pub(crate) submitted: RefCell<BTreeMap<u64, Submitted>>,
@@ -28,7 +28,7 @@ pub(crate) struct Rounds {
     pub(crate) queues: RefCell<BTreeMap<QueueName, VecDeque<Job>>>,
     /// The rounds that have not ended, by number.
     pub(crate) mailboxes: RefCell<BTreeMap<u64, Rc<Mailbox>>>,
-    /// The commits of other nodes that may be unfinished, by executor and round, each with when it came.
+    /// Possibly unfinished commits of other nodes, by executor and round, with their arrival times.
     pub(crate) kept: RefCell<BTreeMap<(Address, u64), (Mono, Commit)>>,
     pub(crate) fences: Rc<Fences>,
     /// The partitions for which this node has started a term that is not accepted yet.
@@ -36,9 +36,9 @@ pub(crate) struct Rounds {
     pub(crate) contention: Contention,
     pub(crate) scripts: RefCell<ScriptCache>,
     pub(crate) threads: Semaphore,
-    /// Ends when the last round that publishes has done so.
+    /// Resolves when the last round that publishes messages has done so.
     pub(crate) last_publisher: RefCell<Option<oneshot::Receiver<()>>>,
-    /// Whether the task that watches over all this is awake.
+    /// Whether the task that enforces timeouts is awake.
     pub(crate) is_ticking: Cell<bool>,
     pub(crate) has_work: Signal,
 }
@@ -46,7 +46,8 @@ pub(crate) struct Rounds {
 /// The name of the queue, and R and W, which all runs of a round share.
 pub(crate) type QueueName = (Option<Key>, Option<u8>, Option<u8>);
 
-/// Has elements guarded that are about to leave their collection for a blocked client. Each call replaces the one before.
+/// A callback that guards the elements about to be popped for a blocked client, so that they can be restored. Each call supersedes the
+/// previous one.
 pub type Guard = Rc<dyn Fn(Option<Taken>)>;
 
 /// A run at its door.
@@ -68,9 +69,9 @@ pub(crate) struct Submitted {
 /// What a door learns of a run.
 pub(crate) enum News {
     Ran(Result<Ran, Box<Failure>>),
-    /// The executor is out of reach.
+    /// The executor is unreachable.
     Lost,
-    /// Nobody has claimed the run for long.
+    /// The run has been unclaimed for too long.
     Overdue,
     TimedOut,
 }
@@ -93,7 +94,7 @@ pub(crate) enum ClaimState {
     /// It must be asked for, or asked for again.
     Due,
     Asked(Mono),
-    /// Granted, after this shard had stood still so many times.
+    /// Granted, with the number of times that this shard had been frozen by then.
     Granted(u64),
     Denied,
 }
@@ -147,11 +148,11 @@ impl Rounds {
     }
 }
 
-/// Judges whether the rounds of a door's own queue conflict with those of other doors. Then they are better off in one queue, where
-/// they share their locks.
+/// Detects whether the rounds of a door's own queue conflict with those of other doors. If so, they are better off in one queue, where they
+/// share their locks.
 #[derive(Default)]
 pub(crate) struct Contention {
-    /// Rises while more than one round in five must begin again.
+    /// Rises while more than one round in five has to restart.
     score: Cell<u8>,
     until: Cell<Mono>,
 }

@@ -1,4 +1,4 @@
-//! Counts what a shard pulls because the ring changes, and knows whether transfers are paused.
+//! Counts what a shard pulls during a ring change, and tracks whether transfers are paused.
 
 use crate::env::Mono;
 use gramme_core::PartitionId;
@@ -24,7 +24,7 @@ pub(crate) struct Came {
     pub(crate) bytes: u64,
 }
 
-/// The bytes that this shard has pulled in the present window of time, and its bytes per second in the window before.
+/// The bytes pulled in the current time window, and the rate in the previous one.
 #[derive(Debug, Default)]
 struct Window {
     began: Mono,
