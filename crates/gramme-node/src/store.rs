@@ -1,21 +1,20 @@
-//! Holds one shard's rows between its requests and the storage engine. The *overlay* has the rows that are not yet
-//! durable. The *cache* has durable rows that were used lately. Group commit makes the rows of the overlay durable.
+//! One shard's rows, between its requests and the storage engine. The *overlay* holds the rows that are not yet durable, and the *cache*
+//! holds recently used durable rows. Group commit makes the overlay's rows durable.
 //!
-//! All rows that are appended while a batch is on its way to the disk become the next batch, so one sync serves all
-//! requests that wait. A later write of a row starts from the row's state in the overlay. A reader of a row in the
-//! overlay waits for the row's batch, so that no reader sees a state that a crash could undo.
+//! All rows that are appended while a batch is being committed form the next batch, so one sync serves all waiting requests. A later write
+//! of a row starts from its state in the overlay. A reader of a row in the overlay waits for the row's batch, so that no reader sees a
+//! state that a crash could undo.
 //!
 //! Invariant: a row in the overlay is newer than what the engine shows for it, and a row in the cache is
 //! exactly what the engine would show.
 //!
-//! While the disk or the memory is nearly full, the store takes only what makes room ([`room`]). A full disk refuses a
-//! batch as a whole. The store keeps the batch and commits it again until the disk has room.
-//! Meanwhile the store refuses each append before the append has any effect, and answers requests that wait for the
-//! kept batch with an error. Readers get the rows of the kept batch as they are on the disk. So no dot and no seen
-//! clock in memory is ever ahead of what the disk will hold.
+//! While the disk or memory is nearly full, the store accepts only changes that need no more space (`capacity.rs`). A full disk refuses an
+//! entire batch, which the store keeps and retries until there is space. Meanwhile appends are refused before they have any effect,
+//! requests that wait for the batch get an error, and readers get its rows as they are on disk. So no dot or seen clock in memory is ever
+//! ahead of what the disk will hold.
 //!
-//! After a batch has failed, the store refuses every append, and every read of a row that was in a failed batch: until
-//! the process restarts, with new incarnations, nobody knows whether the disk has the row's old or new state.
+//! After a batch has failed, the store refuses every append, and every read of a row in a failed batch. Until the process restarts with new
+//! incarnations, it is unknown whether the disk has the row's old or new state.
 
 mod at_hand;
 mod cache;
@@ -86,7 +85,7 @@ type Settled = Box<dyn FnOnce(Result<(), EngineError>)>;
 struct Unsynced {
     batch: BatchId,
     stored: Rc<StoredRecord>,
-    /// Whether everything in the record is durable or was acknowledged from memory, but for the write that left it.
+    /// Whether everything in the record, apart from its latest write, is durable or was acknowledged from memory.
     may_show: bool,
     /// Whether readers see the record before it is durable.
     shows: bool,
@@ -96,17 +95,16 @@ struct Unsynced {
 struct State {
     filling: BatchId,
     durable: BatchId,
-    /// The rows of the batch being filled, with their new values. `None` removes a row.
+    /// The rows of the current batch, with their new values. `None` removes a row.
     pending: BTreeMap<Bytes, Option<Bytes>>,
     pending_bytes: usize,
-    /// Full batches that wait until the disk has taken the batch before them. The number of the last one is one less
-    /// than `filling`.
+    /// Full batches that wait for the previous commit. The last one has the number `filling - 1`.
     sealed: VecDeque<Batch>,
     unsynced_bytes: usize,
     overlay: ByRow<Unsynced>,
-    /// The latest batch for which somebody waits.
+    /// The latest batch that a caller waits for.
     wanted: BatchId,
-    /// When the batch being filled got its first row.
+    /// When the current batch got its first row.
     filling_since: Mono,
     cache: Cache,
     large: Large,
@@ -114,19 +112,18 @@ struct State {
     broken: Option<EngineError>,
     /// Whether the disk has refused a batch. If so, the batch with the number `durable + 1` and all later ones wait.
     full: bool,
-    /// Whether the disk had no room when the store last looked.
+    /// Whether the disk was full at the last check.
     had_no_room: bool,
     /// Rows of homes whose stored bytes could not be read, until they are mended.
     damaged: BTreeSet<Bytes>,
-    /// Home partitions with a page of which some rows could not be read. Nobody knows the keys of these rows. A
-    /// partition leaves this set once all its rows can be read.
+    /// Home partitions with a damaged page, whose missing keys are unknown. A partition leaves this set once all its rows can be read.
     damaged_partitions: BTreeSet<PartitionId>,
     /// Rows of batches that failed. The engine may return them, although a crash may still undo them.
     in_doubt: BTreeSet<Bytes>,
 }
 
 impl Store {
-    /// Creates a store over the environment's engine, with a cache of at most `cache_bytes`, for one of so many shards.
+    /// Creates a store over the environment's engine, with a cache of at most `cache_bytes`, for one of `shards` shards.
     pub(crate) fn new(env: Env, cache_bytes: usize, shards: usize, admission: Rc<Admission>) -> Rc<Store> {
         let seed = env.random();
         let collection_bytes = COLLECTION_STATES_BYTES_MIN.max(cache_bytes as u64);
@@ -160,8 +157,7 @@ impl Store {
         self.state.borrow().broken.clone()
     }
 
-    /// Returns an error if the store refuses appends now. Callers call this before they change state in memory that an
-    /// append is to make durable.
+    /// Returns an error if the store currently refuses appends. Call this before changing in-memory state that an append must make durable.
     pub(crate) fn check(&self) -> Result<(), EngineError> {
         self.state.borrow().check()
     }
@@ -171,12 +167,12 @@ impl Store {
         self.recent.borrow_mut()
     }
 
-    /// The keys that have several values, as far as they are known.
+    /// The keys that are known to have siblings.
     pub(crate) fn conflicts(&self) -> RefMut<'_, Conflicts> {
         self.conflicts.borrow_mut()
     }
 
-    /// Notes how many values a record has that a scan has read, unless a later state of the row is at hand.
+    /// Records the sibling count of a scanned record, or of the row's later state if that is cached.
     pub(crate) fn scanned(&self, row: &Bytes, record: &Record) {
         let latest = self.at_hand(row);
         self.conflicts().note(row, latest.as_ref().map_or(record, |latest| latest.record()));
@@ -209,7 +205,7 @@ impl Store {
             return Ok(stored);
         }
         let found = self.fetch(row).await?;
-        // `found` may come from a batch that the engine already shows but that is not yet durable.
+        // `fetched` may come from a batch that the engine already shows but that is not yet durable.
         Ok(self.once_durable(row).await?.unwrap_or(found))
     }
 
@@ -242,9 +238,8 @@ impl Store {
         Ok(state.cache.get(row).or_else(|| state.large.latest(row)))
     }
 
-    /// If the row's latest state is not yet durable, waits until it is, and returns it. Otherwise returns `None`. Does
-    /// not wait for states that are appended meanwhile: readers of a row that is written all the time would wait for
-    /// ever.
+    /// If the row's latest state is not yet durable, waits until it is, and returns it. Otherwise returns `None`. Does not wait for states
+    /// that are appended meanwhile, or readers of a constantly written row would starve.
     pub(crate) async fn once_durable(&self, row: &Bytes) -> Result<Option<Rc<StoredRecord>>, EngineError> {
         let on_its_way = {
             let state = self.state.borrow();
@@ -263,8 +258,7 @@ impl Store {
         }
     }
 
-    /// Adds a record's row, and the rows in `others`, to the batch being filled. `stored` is the record, which is kept
-    /// in the overlay.
+    /// Adds a record's row, and the rows in `others`, to the current batch. The record itself is kept in the overlay.
     pub(crate) fn append(
         &self,
         row: Bytes,
@@ -275,7 +269,7 @@ impl Store {
         self.change(row, Some(value), stored, others)
     }
 
-    /// Adds the removal of a record's row, and the rows in `others`, to the batch being filled.
+    /// Adds the removal of a record's row, and the rows in `others`, to the current batch.
     pub(crate) fn remove(
         &self,
         row: Bytes,
@@ -308,7 +302,7 @@ impl Store {
         }
     }
 
-    /// Adds rows that are not records to the batch being filled.
+    /// Adds rows that are not records to the current batch.
     pub(crate) fn append_plain(
         &self,
         rows: impl IntoIterator<Item = (Bytes, Bytes)>,
@@ -316,7 +310,7 @@ impl Store {
         self.change_plain(rows.into_iter().map(|(row, value)| (row, Some(value))))
     }
 
-    /// Adds rows that are not records to the batch being filled. A row without a value is removed.
+    /// Adds rows that are not records to the current batch. A row without a value is removed.
     pub(crate) fn change_plain(
         &self,
         rows: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
@@ -359,7 +353,7 @@ impl Store {
         }
     }
 
-    /// Has a batch committed as soon as the disk has taken those before it.
+    /// Requests that a batch be committed as soon as those before it are.
     fn want(&self, batch: BatchId) {
         let mut state = self.state.borrow_mut();
         if batch > state.wanted {
@@ -382,8 +376,7 @@ impl Store {
         self.wait(last).await
     }
 
-    /// Locks one row, so that only the caller changes it. Callers that wait for the lock get it in the order in which
-    /// they asked.
+    /// Locks one row, so that only the caller changes it. Waiters get the lock in FIFO order.
     pub(crate) async fn lock(self: &Rc<Self>, row: &Bytes) -> RowLock {
         let turn = {
             let mut state = self.state.borrow_mut();
@@ -400,7 +393,7 @@ impl Store {
             }
         };
         match turn {
-            Some(turn) => turn.await.expect("a row's holder hands it on before it lets go"),
+            Some(turn) => turn.await.expect("a row's lock is passed to the next waiter on release"),
             None => RowLock { store: self.clone(), row: row.clone() },
         }
     }
@@ -462,7 +455,7 @@ impl Store {
             decode_record(&bytes).map(|record| StoredRecord::decoded(record, bytes.clone(), Vec::new()))
         };
         let stored = decoded.map_err(|bad| self.undecodable(row, &bytes, bad))?;
-        // The siblings may have met before this process started.
+        // The siblings may date from before this process started.
         self.conflicts().note_divided(row, stored.record());
         Ok(stored)
     }
@@ -472,7 +465,7 @@ impl Store {
     }
 }
 
-/// How often a record and its elements are read if they change meanwhile.
+/// The maximum number of attempts to read a record and its elements while they keep changing.
 const READS_MAX: usize = 4 * LOOKS_MAX;
 
 /// Returns the reason for refusing a request that failed with this engine error.

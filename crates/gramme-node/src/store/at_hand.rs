@@ -1,4 +1,4 @@
-//! Finds records that are in memory, for requests that do not wait.
+//! Looks up records in memory, for requests that must not wait.
 
 use super::large::has_summary;
 use super::{BatchId, Store, StoredRecord};
@@ -6,8 +6,8 @@ use bytes::Bytes;
 use std::rc::Rc;
 
 impl Store {
-    /// Returns the latest encoded record of a row for a caller that will change it at once; empty if there is none.
-    /// `None` if somebody has locked the row, or the record is not in memory.
+    /// Returns the latest encoded record of a row, for a caller that will change it without awaiting; empty if there is none. `None` if the
+    /// row is locked, or the record is not in memory.
     pub(crate) fn at_hand_to_change(&self, row: &Bytes) -> Option<Bytes> {
         if self.state.borrow().locks.contains_key(row) {
             return None;
@@ -18,8 +18,8 @@ impl Store {
         }
     }
 
-    /// Returns the latest record of a row for a reader, with the batch that must be durable before the reader may show
-    /// it. `None` if the record is not in memory, or the disk has trouble.
+    /// Returns the latest record of a row, with the batch that must be durable before a reader may return it. `None` if the record is not
+    /// in memory, or the store is full or broken.
     pub(crate) fn at_hand_to_show(&self, row: &Bytes) -> Option<(Rc<StoredRecord>, BatchId)> {
         if let Some(found) = self.held_to_show(row)? {
             return Some(found);
@@ -32,7 +32,7 @@ impl Store {
         Some((Rc::new(stored), 0))
     }
 
-    /// Like [`Store::at_hand_to_show`], but returns only the encoded record.
+    /// Like [`Store::cached_for_read`], but returns only the encoded record.
     pub(crate) fn bytes_at_hand_to_show(&self, row: &Bytes) -> Option<(Bytes, BatchId)> {
         match self.held_to_show(row)? {
             Some((stored, batch)) => Some((stored.encoded.clone(), batch)),
@@ -40,7 +40,7 @@ impl Store {
         }
     }
 
-    /// Returns `None` if the disk has trouble, and `Some(None)` if only the engine has the row.
+    /// Returns `None` if the store is full or broken, and `Some(None)` if only the engine has the row.
     fn held_to_show(&self, row: &Bytes) -> Option<Option<(Rc<StoredRecord>, BatchId)>> {
         let mut state = self.state.borrow_mut();
         if state.full || state.broken.is_some() {

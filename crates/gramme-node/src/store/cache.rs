@@ -1,7 +1,6 @@
-//! A bounded cache of records in two generations. A record that is used moves to the young generation. When the young
-//! generation has more than half of the allowed bytes, the cache drops the old generation, and the young one becomes
-//! the old one. Which records are dropped does not depend on chance. The memory of dropped records is freed a few at a
-//! time: to free a hundred thousand at once would hold up every request for some milliseconds.
+//! A bounded record cache with two generations. A record that is used moves to the young generation. When that exceeds half of the size
+//! limit, the old generation is dropped and the young one takes its place. Eviction is deterministic. Dropped records are freed a few at a
+//! time, because freeing a hundred thousand at once would stall every request for milliseconds.
 
 use crate::store::StoredRecord;
 use bytes::Bytes;
@@ -60,7 +59,7 @@ impl Cache {
             self.young_bytes -= replaced;
         }
         if self.young_bytes > self.bytes_max / 2 {
-            // As large as the generation before, so that it need not grow while requests wait.
+            // Preallocated to the previous generation's size, so that it need not grow while requests wait.
             let next = ByRow::with_capacity_and_hasher(self.young.len(), self.young.hasher().clone());
             let old = std::mem::replace(&mut self.young, next);
             self.dropped = std::mem::replace(&mut self.old, old).into_iter();
@@ -68,8 +67,7 @@ impl Cache {
         }
     }
 
-    /// Adds the state of a row that has become durable. Does not keep that a row is gone: otherwise the memory of many
-    /// expired records would never be free again.
+    /// Adds a row that has become durable. Removals are not cached, or the memory of many expired records would never be freed.
     pub(crate) fn became_durable(&mut self, row: Bytes, stored: Rc<StoredRecord>) {
         if !stored.encoded.is_empty() && !stored.is_large {
             let cost = stored.cost_bytes(&row);
@@ -100,7 +98,7 @@ impl Cache {
         }
         self.dropped.by_ref().take(FREED).for_each(drop);
         if self.dropped.len() == 0 {
-            // Gives back the memory of the table too.
+            // Frees the table's memory too.
             self.dropped = ByRow::default().into_iter();
         }
     }
@@ -115,7 +113,7 @@ impl Cache {
 
 /// How many dropped records are freed whenever a record is added or removed.
 const FREED: usize = 4;
-/// How many places the tables keep even if they are nearly empty.
+/// How many slots the tables keep even if they are nearly empty.
 const PLACES_KEPT: usize = 1 << 12;
 
 #[cfg(test)]
@@ -165,14 +163,14 @@ mod tests {
         }
     }
 
-    /// Sessions of 30 bytes took nearly twice the memory that the settings allow.
+    /// If the overhead is undercounted, 30-byte sessions take nearly twice the configured memory.
     #[test]
     fn small_records_count_as_much_as_they_take() {
         let mut cache = Cache::new(1 << 30, 7);
         let taken = allocation_counter::measure(|| {
             for n in 1..=10_000 {
                 let stored = session(n);
-                // A reader has it decoded.
+                // Decodes the record, as a reader would.
                 assert_eq!(stored.record().siblings().len(), 1);
                 cache.became_durable(row(&format!("00dsession:{n}")), stored);
             }
@@ -181,7 +179,7 @@ mod tests {
         assert!((taken..taken * 3 / 2).contains(&counted), "{taken} bytes taken, {counted} counted");
     }
 
-    /// After a day of short sessions, a node without keys kept three times the memory that it had begun with.
+    /// Otherwise a node that has served many short sessions keeps their memory even when it has no keys left.
     #[test]
     fn the_memory_of_removed_rows_comes_back() {
         let mut cache = Cache::new(1 << 20, 7);

@@ -1,4 +1,4 @@
-//! Group commit: commits one batch after the other, and tells the requests that wait for a batch whether it is durable.
+//! Group commit: commits one batch at a time, and notifies the requests that wait for it.
 
 use super::{BatchId, State, Store, Unsynced};
 use crate::env::Mono;
@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// If a commit takes less time, little is saved when more requests share it. It may be one of the engine in memory.
+/// Commits faster than this, such as those of the in-memory engine, gain little from larger batches.
 const SYNC_MIN: Duration = Duration::from_micros(100);
 
 impl Store {
-    /// Commits batch after batch for as long as the shard lives.
+    /// Commits batches in order, forever.
     pub(crate) async fn commit_for_ever(self: Rc<Self>) {
         let mut not_before = Mono::default();
         loop {
@@ -37,7 +37,7 @@ impl Store {
         }
     }
 
-    /// Waits until there is a batch that somebody waits for, that is full, or that has grown for long enough.
+    /// Waits until a batch has a waiter, is full, or has been buffering for long enough.
     async fn until_due(&self) {
         let since = self.work.wait_for(|| self.state.borrow().filling_since()).await;
         let due = since + Duration::from_millis(BUFFERED_MS);
@@ -148,7 +148,7 @@ impl State {
         (!self.pending.is_empty() || !self.sealed.is_empty()).then_some(self.filling_since)
     }
 
-    /// Whether somebody waits for the next batch, or the batch is full.
+    /// Whether the next batch has a waiter or is full.
     fn is_wanted(&self) -> bool {
         !self.sealed.is_empty() || self.wanted >= self.filling
     }

@@ -1,5 +1,5 @@
-//! Remembers the keys of homes that have several values, as far as this shard has met them since it started: when it
-//! changed their records, or when a scan read them. This costs a write nothing, since few records have several values.
+//! Tracks the keys that have siblings, among those that this shard has written or scanned since it started. This costs writes almost
+//! nothing, since few records have siblings.
 
 use bytes::Bytes;
 use gramme_core::{Content, Record};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Conflicts {
     /// Rows whose records have several values, each with the number of values.
     values: BTreeMap<Bytes, usize>,
-    /// Rows in which a large collection has siblings, each with the rounds of [`crate::heal::unite`] since then.
+    /// Rows in which a large collection has siblings, and how many rounds of [`crate::heal::unite`] each has waited.
     divided: BTreeMap<Bytes, usize>,
 }
 
@@ -55,7 +55,7 @@ impl Conflicts {
     }
 }
 
-/// The most rows that a shard remembers. An administrator needs to know of some, and lists the others.
+/// The maximum number of rows that a shard tracks. A sample is enough, since an administrator can list the rest.
 const CONFLICTS_MAX: usize = 1000;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Keeps account of damage in the store: rows with known keys that cannot be read and wait to be mended, and partitions
-//! with damaged pages, which lack rows whose keys nobody knows.
+//! Tracks damage in the store: unreadable rows that wait to be repaired, and partitions with damaged pages, whose missing keys are unknown.
 
 use super::Store;
 use crate::probe::Probe;
@@ -57,8 +56,8 @@ impl Store {
         self.state.borrow().damaged_partitions.iter().copied().collect()
     }
 
-    /// Removes a row from the cache, so that the next read tests whether the disk still has the row. The disk may have
-    /// lost a row without reporting an error while the cache still has it.
+    /// Evicts a row from the cache, so that the next read goes to disk. The cache could otherwise hide that the disk has silently lost the
+    /// row.
     pub(crate) fn forget_cached(&self, row: &Bytes) {
         let state = &mut *self.state.borrow_mut();
         state.cache.remove(row);
@@ -82,7 +81,7 @@ impl Store {
         self.state.borrow().damaged.len()
     }
 
-    /// Returns at most `most` of the rows that wait to be mended.
+    /// Returns up to `max` of the rows that wait to be mended.
     pub(crate) fn damaged_rows(&self, most: usize) -> Vec<Bytes> {
         self.state.borrow().damaged.iter().take(most).cloned().collect()
     }

@@ -1,6 +1,5 @@
-//! Notices when this node's own disk stalls: when a sync, finished or still running, takes much longer than usual. The
-//! node reports the stall. While the disk stalls, the node gives its peers more time before it calls them silent or
-//! slow.
+//! Detects disk stalls: a sync, finished or still running, that takes much longer than usual. The node reports a stall, and lengthens its
+//! timeouts for peers while it lasts.
 
 use crate::env::Mono;
 use std::time::Duration;
@@ -9,8 +8,8 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct DiskPulse {
     began: Option<Mono>,
-    /// The moving average of the sync times. A sync counts as at most twice the average. Otherwise the stalls of a
-    /// failing disk would soon seem usual.
+    /// The moving average of the sync times. Each sample is capped at twice the average, or the stalls of a failing disk would soon look
+    /// normal.
     usual: Duration,
     stalled: Option<(Mono, Duration)>,
 }

@@ -1,9 +1,9 @@
-//! Large collections. The row of such a record has only summaries, and each element has a row of its own. So a change writes little.
-//! Byte tables: `docs/format/rows.md`.
+//! Large collections. The record's row holds only summaries, and each element has a row of its own, so a change writes little.
+//! `docs/format/rows.md` has the byte layout.
 //!
-//! The checksum of a summary names one *state* of a collection. The store keeps states in memory, where they share what they have in
-//! common. Nodes send each other records with summaries, and what a write has changed. A node completes such a record from the states
-//! that it knows, or else fetches what it lacks ([`crate::shard::fetch`]).
+//! The checksum of a summary identifies one *state* of a collection. The store keeps states in memory, where they share their common
+//! elements. Nodes send each other records with summaries, plus the delta of a write. A node completes such a record from the states that
+//! it knows, or else fetches what it lacks ([`crate::shard::fetch`]).
 
 mod busy;
 mod element_rows;
@@ -34,8 +34,8 @@ use std::time::Duration;
 pub(super) struct Large {
     /// The latest records of this node's own rows.
     own: Latest<Rc<StoredRecord>>,
-    /// The states that other nodes have told last, if the own row has not changed since. They never count as an answer. They only
-    /// spare the others from sending elements that this node has already.
+    /// The states last received from other nodes, if the local row has not changed since. They never count as this node's reply to a read.
+    /// They only save peers from resending elements that this node already has.
     borrowed: Latest<Arc<Elements>>,
     passing: Passing,
     /// The rows that are being read from the engine, each with whether it has changed meanwhile.
@@ -58,7 +58,7 @@ impl Large {
         self.own.get(row).cloned()
     }
 
-    /// Notes the record that a change has left.
+    /// Records the new state of a changed row.
     pub(super) fn note_change(&mut self, row: &Bytes, stored: &Rc<StoredRecord>, now: impl FnOnce() -> Mono) {
         if let Some(has_changed) = self.loads.remove(row).and_then(|load| load.upgrade()) {
             has_changed.set(true);
@@ -98,14 +98,14 @@ impl Large {
         rows.cloned().collect::<Vec<_>>().iter().for_each(|row| self.forget(row));
     }
 
-    /// Drops all collections except the `kept` that were used last, and the states that no write under way is likely to need.
+    /// Drops all collections except the `kept` most recently used, and the states that no write in flight is likely to need.
     pub(super) fn evict(&mut self, kept: usize, now: Mono) {
         self.own.evict(kept);
         self.borrowed.evict(kept);
         self.passing.expire_after(Duration::from_millis(REQUEST_MS / 4), now);
     }
 
-    /// Finds a state of the key of a home's row: the borrowed one, or one of that row or of a hint.
+    /// Finds a matching state for the key of a home's row: the borrowed one, or one in that row or in the key's hint.
     fn find(&mut self, row: &Bytes, is_it: impl Fn(&&Arc<Elements>) -> bool) -> Option<Arc<Elements>> {
         let mut own = |row: &Bytes| self.own.get(row)?.large_collections().find(&is_it).cloned();
         let borrowed = self.borrowed.get(row).filter(&is_it).cloned();
@@ -123,7 +123,7 @@ fn hint_row(row: &Bytes) -> Bytes {
     [&row[..2], &[KIND_HINT], &row[3..]].concat().into()
 }
 
-/// In these functions `row` is the one that a home has for the key, also on a node that is no home.
+/// In these functions `row` is the key's home row, even on a node that is not a home.
 impl Store {
     /// Returns the state of a large collection that has this checksum, if it is in memory.
     pub(crate) fn state(&self, row: &Bytes, checksum: u64) -> Option<Arc<Elements>> {
@@ -138,7 +138,7 @@ impl Store {
         if large.own.is_empty() && large.borrowed.is_empty() { None } else { large.find(row, |_| true) }
     }
 
-    /// Replaces the summaries of a record with the states that are in memory, or that these changes make of them.
+    /// Replaces the summaries of a record with states from memory, applying the deltas in `changes` where needed.
     pub(crate) fn complete(&self, row: &Bytes, record: &mut Record, changes: &[u8]) {
         record.complete(|summary| {
             self.state(row, summary.checksum()).or_else(|| {
@@ -155,7 +155,7 @@ impl Store {
         self.state.borrow_mut().large.passing.keep(row, elements, self.env.now());
     }
 
-    /// Keeps a state that other nodes have told, for the next read.
+    /// Caches a state received from another node, for the next read.
     pub(crate) fn borrow(&self, row: &Bytes, elements: &Arc<Elements>) {
         let (large, now) = (&mut self.state.borrow_mut().large, self.env.now());
         let is_own =
@@ -169,7 +169,7 @@ impl Store {
         }
     }
 
-    /// Whether a large collection has changed so lately that the change, or the next one, may be on its way to other nodes.
+    /// Whether a large collection has changed so recently that this change, or the next, may still be replicating.
     pub(crate) fn is_changing(&self, row: &Bytes) -> bool {
         let large = &self.state.borrow().large;
         let own = large.own.peek(row).map(|held| held.changed_at);
@@ -177,8 +177,7 @@ impl Store {
         changed_at.is_some_and(|at| self.env.now().since(at) < Duration::from_millis(REQUEST_MS))
     }
 
-    /// Lets the states leave the memory whose moment has passed. While the memory is full, also evicts the collections that
-    /// nobody has used since the last call.
+    /// Drops expired transient states. While memory is full, also evicts the collections that have not been used since the last call.
     pub(crate) fn expire_states(&self) {
         let (large, now) = (&mut self.state.borrow_mut().large, self.env.now());
         large.passing.expire(now);
@@ -188,7 +187,7 @@ impl Store {
         }
     }
 
-    /// Lets large collections leave the memory that nobody has used since the last call.
+    /// Marks the large collections that have not been used since the last call as idle, and evicts those that exceed the size limit.
     pub(crate) fn age_collections(&self) {
         let large = &mut self.state.borrow_mut().large;
         large.own.age();

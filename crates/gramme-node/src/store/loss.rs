@@ -1,12 +1,12 @@
-//! Rows that the engine has lost, and does not know by their keys ([`LOSS_ROW`]). Each home then begins a refill, and the
-//! acceptor forgets its votes. Both note in a row of their own that they have done so.
+//! Handles the engine's report that it has lost rows with unknown keys ([`LOSS_ROW`]). Each home then starts a refill, and the acceptor
+//! forgets its votes. Each records in a row of its own that it has done so.
 
 use crate::env::Env;
 use crate::store::rows::{self, KIND_LOSS_NOTED};
 use bytes::Bytes;
 use gramme_storage::{EngineError, LOSS_ROW};
 
-/// Returns the row with which a partition notes the last loss, or `None` if it has noted it already, or nothing was lost.
+/// Returns the row that marks the last loss as handled for a partition. `None` if it is already marked, or nothing was lost.
 pub(crate) async fn unnoted(env: &Env, partition: u16) -> Result<Option<(Bytes, Bytes)>, EngineError> {
     let Some(loss) = read(env, &LOSS_ROW).await? else { return Ok(None) };
     let row = rows::row(partition, KIND_LOSS_NOTED, &[]);

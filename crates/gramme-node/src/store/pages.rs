@@ -1,20 +1,20 @@
-//! Reads all rows that begin with the same bytes, in order and a page at a time.
+//! A paged scan over all rows with a common prefix, in order.
 //!
-//! Each page has its rows as they are when that page is read, not when the walk begins. The walk misses rows that are
-//! added before its current position. The caller decides what to do about a damaged page.
+//! The scan is not a snapshot: each page shows its rows as of when it is read, and rows added behind the cursor are missed. The caller
+//! decides what to do about a damaged page.
 
 use bytes::Bytes;
 use gramme_storage::{EngineError, Page, Scan};
 use std::future::Future;
 
-/// A walk over all rows that begin with the same bytes.
+/// A cursor over all rows with a common prefix.
 pub(crate) struct Pages {
     /// The scan that reads the next page; `None` after the last page.
     next: Option<Scan>,
 }
 
 impl Pages {
-    /// Begins a walk over all rows with this prefix. A page has at most `rows_max` rows and about `bytes_max` bytes.
+    /// Starts a scan of all rows with this prefix. A page has at most `rows_max` rows and about `bytes_max` bytes.
     pub(crate) fn of(prefix: Bytes, rows_max: usize, bytes_max: usize) -> Pages {
         Pages { next: Some(Scan { prefix, after: None, rows_max, bytes_max }) }
     }

@@ -1,8 +1,8 @@
-//! Remembers which row each recent dot belongs to. If the asker of a pull session lacks only recent dots, the sender
-//! reads only their rows instead of the whole partition.
+//! An index from recent dots to their rows. If the receiver of a pull session lacks only recent dots, the sender reads just their rows
+//! instead of the whole partition.
 //!
-//! Invariant: each remembered dot belongs to the row that is remembered with it. The oldest dots are forgotten and may
-//! belong to any row. If the asker lacks a forgotten dot, the sender reads the whole partition.
+//! Invariant: every dot in the index maps to its own row. The oldest dots are evicted, and if the receiver lacks one of those, the sender
+//! scans the whole partition.
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
@@ -21,8 +21,7 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
-    /// Remembers the row of a dot that this node gave to a write, or that came with a merged record. Does not remember a
-    /// dot that comes long after later ones.
+    /// Records the row of a dot that this node has assigned or merged. Ignores a dot that arrives far out of order.
     pub(crate) fn note(&mut self, dot: Dot, row: &Bytes) {
         let rows = self.rows.entry(dot.incarnation).or_default();
         let later = rows.iter().rev().take(LATE_MAX + 1).take_while(|(n, _)| *n >= dot.n).count();
@@ -72,7 +71,7 @@ impl Recent {
     }
 }
 
-/// How many later dots of its incarnation a dot may come after and still be remembered.
+/// How far out of order a dot may arrive and still be recorded, in dots of its incarnation.
 const LATE_MAX: usize = 1024;
 
 #[cfg(test)]

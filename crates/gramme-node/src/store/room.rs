@@ -1,8 +1,8 @@
-//! Decides what the store takes while the disk, the queue before it, or the memory has little room.
+//! Decides which changes the store accepts while the disk, the write queue or memory is nearly full.
 //!
-//! The engine says when only its reserve is left, and the environment when the memory is full. From then on the store refuses
-//! every change after which a record takes more room than before. Deletes, expiry and new times to live go on, and so do the
-//! few rows that a node writes about itself. So the users of a full cluster can empty it.
+//! The engine reports when only its reserve is left, and the environment when memory is full. From then on the store refuses every change
+//! that grows a record. Deletes, expiry and TTL changes continue, as do the few rows that a node writes about itself. So the users of a
+//! full cluster can still empty it.
 
 use super::Store;
 use super::large::memory_of;
@@ -15,7 +15,7 @@ use gramme_core::{Record, counter};
 use gramme_storage::EngineError;
 
 impl Store {
-    /// Whether the disk has no room for more than it holds.
+    /// Whether the disk has no space for more data.
     pub(crate) fn is_full(&self) -> bool {
         let is_full = self.state.borrow().full || self.env.engine().is_short_of_room();
         if std::mem::replace(&mut self.state.borrow_mut().had_no_room, is_full) != is_full {
@@ -33,7 +33,7 @@ impl Store {
         self.env.memory().pressure >= level
     }
 
-    /// Returns an error if the store refuses now a write that this node coordinates, which replaces `before` by `after`.
+    /// Returns an error if the store currently refuses a locally coordinated write that replaces `before` with `after`.
     pub(crate) fn check_change(&self, before: &Record, after: &Record) -> Result<(), EngineError> {
         self.check_merge(before, after, Pressure::Full)?;
         let Some(bytes) = after.large_collections().map(|elements| memory_of(elements)).max() else {
@@ -49,8 +49,8 @@ impl Store {
         )))
     }
 
-    /// Returns an error if the store refuses now to replace the record `before` by `after`. A record may grow only while the
-    /// memory pressure is below `refused_from`.
+    /// Returns an error if the store currently refuses to replace the record `before` with `after`. A record may grow only while the memory
+    /// pressure is below `refused_from`.
     pub(crate) fn check_merge(
         &self,
         before: &Record,
@@ -66,7 +66,7 @@ impl Store {
         if self.is_under(level) { Err(EngineError::OutOfMemory(sentence.to_owned())) } else { Ok(()) }
     }
 
-    /// Returns an error if the store refuses now all writes of this node that need room.
+    /// Returns an error if the store currently refuses all locally coordinated writes that need more space.
     pub(crate) fn check_growth(&self) -> Result<(), EngineError> {
         if self.is_full() {
             return Err(EngineError::Full);
@@ -78,7 +78,7 @@ impl Store {
         }
     }
 
-    /// Returns an error if the largest of these collections cannot be brought into memory, even in place of all others.
+    /// Returns an error if the largest of these collections does not fit in memory, even after evicting all others.
     pub(crate) fn check_load<'a>(
         &self,
         summaries: impl Iterator<Item = &'a Elements>,
@@ -97,15 +97,14 @@ impl Store {
         )))
     }
 
-    /// Marks the disk as full, so that the store refuses appends, and tells every waiting request.
+    /// Marks the disk as full, so that the store refuses appends, and fails every waiting request.
     pub(super) fn no_room(&self) {
         self.state.borrow_mut().full = true;
         self.is_full();
         self.tell_waiting();
     }
 
-    /// Whether the store has room for more appends: `false` while too many bytes or too many requests wait for the
-    /// disk.
+    /// Whether the store can queue more appends: `false` while too many bytes or requests are waiting for the disk.
     pub(crate) fn has_room(&self) -> bool {
         self.state.borrow().unsynced_bytes < UNSYNCED_BYTES_MAX && self.waiting.borrow().len() < SERVED_MAX
     }
@@ -117,7 +116,7 @@ impl Store {
     }
 }
 
-/// Whether a record takes more room after a change than before. A tombstone takes none, since it goes by itself.
+/// Whether a change grows a record. A tombstone does not count, since it will be reclaimed.
 fn takes_room(before: &Record, after: &Record) -> bool {
     if is_dead(after, 0) || before.is_empty() {
         return !is_dead(after, 0);
@@ -140,6 +139,6 @@ fn value_bytes(record: &Record) -> usize {
 
 const COORDINATOR_BYTES_MAX: usize = 128;
 
-// These texts reach clients, which may have asked another node.
+// These messages say "a node", because the client may be connected to a different one.
 const MEMORY_FULL: &str = "a node has reached its memory limit and refuses writes that need more: delete keys or raise storage.memory_mb; `gramme status` names the node";
 const MEMORY_EXHAUSTED: &str = "a node is out of memory and refuses even deletes until it has removed the tombstones of earlier ones: try again soon; `gramme status` names the node and what it waits for";

@@ -1,4 +1,4 @@
-//! Counts how often each large collection changes, for administrators. Each has two counts, however often it changes.
+//! Measures how often each large collection changes, for administrators. That takes only two counters per collection.
 
 use super::Large;
 use super::latest::Held;
@@ -10,7 +10,7 @@ use gramme_core::Key;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The changes of one collection, in this window of time and in the one before.
+/// The changes of one collection in the current and the previous time window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
     began: Mono,
@@ -25,7 +25,7 @@ impl Pace {
         self.changes += 1;
     }
 
-    /// Returns the counts with the window that `now` belongs to.
+    /// Returns the counts, advanced to the window that contains `now`.
     fn at(self, now: Mono) -> Pace {
         match now.since(self.began) {
             _ if self.changes == 0 && self.before.is_none() => Pace { began: now, ..self },
@@ -37,8 +37,7 @@ impl Pace {
         }
     }
 
-    /// Returns the changes per second. After a pause, the time counts as at least [`SPAN_MIN`], so that a few changes at once do
-    /// not look like many.
+    /// Returns the changes per second, averaged over at least [`SPAN_MIN`] so that a short burst after a pause is not overrated.
     fn per_s(self, now: Mono) -> f64 {
         let Pace { began, changes, before } = self.at(now);
         let span = now.since(began) + before.map_or(Duration::ZERO, |_| WINDOW);
@@ -59,14 +58,13 @@ impl Large {
             let key = Key::from_joined(rows::rest(row)).ok()?;
             Some(BusyCollection { key, kind, elements: count, bytes, changes_per_s })
         };
-        // A busy one was used lately.
+        // Busy collections are among the most recently used.
         self.own.all().take(LOOKED_AT_MAX).filter_map(of)
     }
 }
 
 impl Store {
-    /// Returns the large collections that change at least once a second. Those with the highest product of size and pace come
-    /// first.
+    /// Returns the large collections that change at least once a second, sorted by size times change rate, highest first.
     pub(crate) fn busy_collections(&self) -> Vec<BusyCollection> {
         let mut busy: Vec<BusyCollection> = self.state.borrow().large.busy(self.env.now()).collect();
         let weight = |one: &BusyCollection| one.bytes as f64 * one.changes_per_s;
@@ -77,7 +75,7 @@ impl Store {
 
 const WINDOW: Duration = Duration::from_secs(30);
 const SPAN_MIN: Duration = Duration::from_secs(10);
-/// Collections that change less often are no news.
+/// Collections that change less often are not reported.
 const PER_S_MIN: f64 = 1.0;
 const LOOKED_AT_MAX: usize = 1000;
 

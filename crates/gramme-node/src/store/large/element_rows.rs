@@ -1,4 +1,4 @@
-//! Reads and writes the rows in which the elements of large collections lie ([`gramme_core::collection::rows`]).
+//! Reads and writes the element rows of large collections ([`gramme_core::collection::rows`]).
 
 use crate::store::rows::{KIND_DATA, KIND_HINT, decode_element, decode_hint, element_row, encode_element};
 use crate::store::{Pages, Store, StoredRecord};
@@ -16,7 +16,7 @@ impl Store {
         row: &Bytes,
         len: usize,
     ) -> Result<Option<Rc<StoredRecord>>, EngineError> {
-        // Of many requests for a collection that is not in memory, one reads it.
+        // If many requests need the same uncached collection, only one of them loads it.
         let _alone = if len > PAGE_ROWS { Some(self.loading.lock().await) } else { None };
         if let Some(stored) = self.shown_from_memory(row).await? {
             return Ok(Some(stored));
@@ -55,7 +55,7 @@ impl Store {
         Ok(Some(whole))
     }
 
-    /// Returns the removal of all rows of elements, for a record whose own row cannot be read.
+    /// Returns the changes that remove all element rows of a record, for use when its own row cannot be read.
     pub(crate) async fn without_elements(
         &self,
         row: &Bytes,

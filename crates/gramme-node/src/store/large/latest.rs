@@ -1,4 +1,4 @@
-//! The latest state of each large collection that is in memory. Those that were used least lately leave first.
+//! An LRU cache of the latest state of each large collection.
 
 use super::busy::Pace;
 use crate::env::Mono;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 pub(super) struct Latest<T> {
     rows: ByRow<Held<T>>,
-    /// The rows in the order in which they were used last.
+    /// The rows in order of last use.
     used: BTreeMap<u64, Bytes>,
     uses: u64,
     /// The count of uses at the last two calls of [`Latest::age`]. A row that was not used since the earlier one is idle.
@@ -31,7 +31,7 @@ pub(super) struct Held<T> {
 }
 
 impl<T> Latest<T> {
-    /// Makes an empty list that takes about so much memory.
+    /// Creates an empty cache of about `bytes_max` bytes.
     pub(super) fn new(seed: u64, bytes_max: u64) -> Latest<T> {
         let rows = ByRow::with_hasher(FixedState::with_seed(seed));
         Latest { rows, used: BTreeMap::new(), uses: 0, aged: [0; 2], checked: 0, bytes: 0, bytes_max }
@@ -41,7 +41,7 @@ impl<T> Latest<T> {
         self.rows.is_empty()
     }
 
-    /// Returns what is held of a row, and does not count that as a use.
+    /// Returns a row's entry without counting that as a use.
     pub(super) fn peek(&self, row: &Bytes) -> Option<&Held<T>> {
         self.rows.get(row)
     }
@@ -55,12 +55,12 @@ impl<T> Latest<T> {
         Some(&held.state)
     }
 
-    /// Returns all rows, those that were used last first.
+    /// Returns all rows, most recently used first.
     pub(super) fn all(&self) -> impl Iterator<Item = (&Bytes, &Held<T>)> {
         self.used.values().rev().map(|row| (row, &self.rows[row]))
     }
 
-    /// Keeps a state that takes so many bytes of memory. Returns the one that it replaces.
+    /// Inserts a state that takes `bytes` bytes of memory. Returns the one that it replaces.
     pub(super) fn note(&mut self, row: &Bytes, state: T, bytes: u64) -> Option<T> {
         let before = self.take(row);
         let (changed_at, pace) = before.as_ref().map(|held| (held.changed_at, held.pace)).unwrap_or_default();
@@ -91,7 +91,7 @@ impl<T> Latest<T> {
         std::mem::replace(&mut self.checked, self.uses) != self.uses
     }
 
-    /// Drops all collections except the `kept` that were used last.
+    /// Drops all collections except the `kept` most recently used.
     pub(super) fn evict(&mut self, kept: usize) {
         while let Some((_, oldest)) = self.used.first_key_value().filter(|_| self.rows.len() > kept) {
             self.take(&oldest.clone());
@@ -103,8 +103,8 @@ impl<T> Latest<T> {
         self.trim();
     }
 
-    /// Drops the collections that were used least lately. Those in use may take more memory: if they pushed each other out, every
-    /// command would read a whole collection from the disk.
+    /// Evicts the least recently used collections. Those in active use get a higher limit: if they evicted each other, every command would
+    /// load an entire collection from disk.
     fn trim(&mut self) {
         while let Some((&used, oldest)) = self.used.first_key_value().filter(|_| self.rows.len() > 1) {
             let times = if used > self.aged[0] { COLLECTIONS_IN_USE_TIMES } else { 1 };

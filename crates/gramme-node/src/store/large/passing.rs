@@ -1,5 +1,5 @@
-//! States of large collections that stay in memory for a moment: those that a change has replaced, and those that came from another
-//! node or go to one. Each takes little memory, since it shares most elements with the present state.
+//! Transient states of large collections, which stay in memory briefly: those that a change has replaced, and those received from or sent
+//! to another node. Each takes little memory, since it shares most elements with the current state.
 
 use crate::env::Mono;
 use crate::store::rows;
@@ -14,9 +14,9 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct Passing {
-    /// Each state, with how often it stands in the order.
+    /// Each state, with its number of entries in `order`.
     states: HashMap<Name, (Arc<Elements>, u32), FixedState>,
-    /// The states with the times at which they were kept. One that was kept again stands here again.
+    /// The states in the order in which they were kept, with the times. A state that is kept again gets another entry.
     order: VecDeque<(Mono, Name)>,
 }
 
